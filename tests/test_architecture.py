@@ -32,7 +32,7 @@ HOMES = {
 FOR_USERS = ("pytest_plugin.py", "worker/", "tasks/", "celery/")
 ASYNC_ROOMS = (
     "server",
-    "web",
+    "tools/web",
     "app.py",
     "router/",
     "shards/",

@@ -9,7 +9,7 @@ from typing import Any
 
 from redis import ConnectionPool, RedisError, SSLConnection
 
-from felixresp.client.reports.shortages import ASK_FULL
+from felixresp.client.shortages import ASK_FULL
 from felixresp.client.url import ServerUrl
 from felixresp.worker.shortages import FIRST_CHECK_S, ShortageLog
 

@@ -16,8 +16,6 @@ from typing import BinaryIO, NamedTuple
 from felixresp.cli.failures import Parser, fail, warn
 from felixresp.cli.output.progress import Report
 from felixresp.cli.server_argument import add_server_argument, is_server_url, server_url
-from felixresp.client.connection import Client, checked
-from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.clock import SystemClock, seconds
 from felixresp.redaction import may_hold_password
@@ -38,6 +36,8 @@ from felixresp.storage.checkpoint.missing_payloads import (
 from felixresp.storage.checkpoint.older_backup import keep_older
 from felixresp.system.files import fdatasync, fsync, locked_directory, sync_directory
 from felixresp.system.gradual_delete import freed_in_steps
+from felixresp.tools.queries.connection import Client, checked
+from felixresp.tools.queries.endpoint import Endpoint
 
 _DESCRIPTION = (
     "Write a point-in-time snapshot of a running felixresp server to a file, and verify"

@@ -18,10 +18,10 @@ from contextlib import closing, contextmanager
 from typing import IO
 
 from felixresp.cli.temporary_server import DidNotStart, temporary_server
-from felixresp.client.connection import Client, checked, packed
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.clock import SystemClock
 from felixresp.system.interpreter import module_command
+from felixresp.tools.queries.connection import Client, checked, packed
 
 VISIBILITY_MS = 1200
 ATTEMPTS_MAX = 3

@@ -15,7 +15,6 @@ from contextlib import suppress
 
 from felixresp.cli.failures import Parser
 from felixresp.cli.server_argument import add_server_argument, server_url
-from felixresp.client.connection import connect
 from felixresp.client.url import BadUrl, ServerUrl, own_url
 from felixresp.clock import seconds
 from felixresp.protocol.probe import (
@@ -25,6 +24,7 @@ from felixresp.protocol.probe import (
     probe_address,
 )
 from felixresp.system.support import IS_LINUX
+from felixresp.tools.queries.connection import connect
 
 _READY_PREFIXES = (b"$", b"+", b"-NOAUTH", b"-NOPERM")
 _TIMEOUT_MAX_S = 86_400

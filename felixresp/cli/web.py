@@ -28,7 +28,7 @@ _NO_LIBRARY = f"the dashboard needs more packages: {install_hint('web')}"
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
     try:
-        from felixresp.web import serving  # noqa: PLC0415  # Optional dependencies.
+        from felixresp.tools.web import serving  # noqa: PLC0415  # Optional dependencies.
     except ModuleNotFoundError as error:
         if (error.name or "").startswith("felixresp"):
             raise

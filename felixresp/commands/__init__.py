@@ -1,0 +1,1 @@
+"""The server's commands: their table, their dispatch and their handlers."""

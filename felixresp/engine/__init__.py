@@ -1,0 +1,1 @@
+"""The server's data and the operations on it, with no I/O and no clock."""

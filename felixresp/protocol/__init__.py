@@ -1,0 +1,1 @@
+"""RESP: the parser and the encoder."""

@@ -1,0 +1,1 @@
+"""A running server: connections, group commit, timers and failover."""

@@ -1,0 +1,1 @@
+"""The supervisor of a node's shards and routers."""

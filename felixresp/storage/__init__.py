@@ -1,0 +1,1 @@
+"""The journal and checkpoints, on a local disk or in PostgreSQL."""

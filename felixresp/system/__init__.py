@@ -1,0 +1,1 @@
+"""What the server, the library and the tools need of the operating system."""

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from typing import Any
 
 from felixresp.client.errors import ReplyError
-from felixresp.client.reports.shortage_advice import advise
-from felixresp.client.reports.shortages import ASK_FULL, read_shortages
+from felixresp.client.shortage_advice import advise
+from felixresp.client.shortages import ASK_FULL, read_shortages
 from felixresp.client.url import ServerUrl
 from felixresp.worker.client import Client, RedisError, is_transient
 

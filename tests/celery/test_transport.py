@@ -15,8 +15,8 @@ import redis
 from kombu import Connection, Exchange, Queue
 from kombu.exceptions import OperationalError
 
-from felixresp.display.task_calls import task_call
 from felixresp.tasks import App
+from felixresp.tools.display.task_calls import task_call
 from tests.celery.running import SHORT_GRACE
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.certificates import Authority

@@ -14,7 +14,7 @@ from kombu.exceptions import OperationalError
 from tests.celery.running import ALONE, SHORT_GRACE, Shop
 from tests.support.server_process import HOST, free_port
 from tests.support.waiting import WAIT_S, until
-from tests.web.reader import Reader
+from tests.tools.web.reader import Reader
 
 pytestmark = pytest.mark.slow
 

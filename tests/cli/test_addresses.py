@@ -14,7 +14,7 @@ from redis import Redis
 from felixresp.cli import backup
 from felixresp.cli.copy import command as copying
 from felixresp.storage.checkpoint.backup_file import BackupFile
-from felixresp.web.backend import Backend
+from felixresp.tools.web.backend import Backend
 from tests.cli.calls import Calls
 from tests.support.certificates import Authority
 from tests.support.needs import require
@@ -121,7 +121,7 @@ def test_who_sits_at_a_terminal_is_asked_for_the_password(
         asked.append(prompt)
         return "secret"
 
-    monkeypatch.setattr("felixresp.client.connection.getpass", answer)
+    monkeypatch.setattr("felixresp.tools.queries.connection.getpass", answer)
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
 
     assert backup.run([addresses.plain, str(tmp_path / "backup")]) == 0

@@ -16,8 +16,8 @@ from redis import Redis
 
 from felixresp.cli import main
 from tests.cli.calls import Calls
-from tests.client.test_connection import answering
 from tests.support.server_process import HOST, ServerProcess
+from tests.tools.queries.test_connection import answering
 
 TOOLS = [
     "ping URL",

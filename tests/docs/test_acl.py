@@ -23,8 +23,8 @@ from tests.docs.rules import (
 )
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.tools.jobs.joins import suspended_parent
-from tests.web.jobs import bury
-from tests.web.reader import Reader
+from tests.tools.web.jobs import bury
+from tests.tools.web.reader import Reader
 
 KEY, GROUP = "orders:eu", "billing"
 LOGIN = {"username": "printed", "password": PASSWORD}

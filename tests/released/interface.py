@@ -22,7 +22,7 @@ from felixresp.worker import Worker
 from tests.cli.calls import Calls
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.wire import REPLY_TIMEOUT_S
-from tests.web.process import pages
+from tests.tools.web.process import pages
 
 _DATA = ("Commandstats", "Errorstats", "Keyspace", "Latencystats")  # fields come and go
 _TOOLS = (

@@ -196,7 +196,7 @@ def _load_subcommand(words: list[str]) -> None:
     for word in SUBCOMMANDS.keys() & words:
         SUBCOMMANDS[word].load()
         if word == "web":
-            importlib.import_module("felixresp.web.serving")
+            importlib.import_module("felixresp.tools.web.serving")
         elif word == "worker":
             importlib.import_module("felixresp.tasks.worker")
 

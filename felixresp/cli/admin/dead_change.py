@@ -23,12 +23,12 @@ from felixresp.cli.admin.entry import only_partition
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import BOLD, Terminal
-from felixresp.client.connection import Client, Request
-from felixresp.client.details import Letter, Reason
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.queues import read_rows
-from felixresp.client.queues.letters import reads_entries
-from felixresp.display.formatting import counted, number
+from felixresp.tools.display.formatting import counted, number
+from felixresp.tools.queries.connection import Client, Request
+from felixresp.tools.queries.details import Letter, Reason
+from felixresp.tools.queries.queues import read_rows
+from felixresp.tools.queries.queues.letters import reads_entries
 
 _EPILOG = """
 examples:

@@ -20,16 +20,16 @@ from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
-from felixresp.client.connection import Client
-from felixresp.client.details import REASONS_MAX, Letter, Reason
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.overview import Overview, read_overview
-from felixresp.client.queues import ask_queues, find_queue
-from felixresp.client.queues.groups import as_description, describe_each
-from felixresp.client.queues.letters import reads_entries
 from felixresp.client.reply_maps import named
-from felixresp.display.escaping import printable, shell_quoted
-from felixresp.display.formatting import counted, number
+from felixresp.tools.display.escaping import printable, shell_quoted
+from felixresp.tools.display.formatting import counted, number
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
+from felixresp.tools.queries.overview import Overview, read_overview
+from felixresp.tools.queries.queues import ask_queues, find_queue
+from felixresp.tools.queries.queues.groups import as_description, describe_each
+from felixresp.tools.queries.queues.letters import reads_entries
 
 _DESCRIPTION = "List a group's dead letters, newest first, with their failure reasons."
 _EPILOG = """

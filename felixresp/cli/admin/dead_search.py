@@ -11,15 +11,15 @@ from datetime import UTC, datetime
 from typing import Any
 
 from felixresp.cli.admin.overview_request import group_keys
-from felixresp.client.connection import Arg, Client
-from felixresp.client.details import Letter, Reason
 from felixresp.client.errors import ReplyError
-from felixresp.client.overview import NOW, read_overview
-from felixresp.client.queues import ask_each
-from felixresp.client.queues.letters import LetterScan
-from felixresp.client.queues.reasons import count_letters
 from felixresp.client.round_trips import Command
 from felixresp.clock import SystemClock
+from felixresp.tools.queries.connection import Arg, Client
+from felixresp.tools.queries.details import Letter, Reason
+from felixresp.tools.queries.overview import NOW, read_overview
+from felixresp.tools.queries.queues import ask_each
+from felixresp.tools.queries.queues.letters import LetterScan
+from felixresp.tools.queries.queues.reasons import count_letters
 
 _UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _AGE = re.compile(r"(\d{1,9})([smhd])")

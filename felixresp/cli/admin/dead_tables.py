@@ -6,16 +6,16 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.client.details import REASONS_MAX, Letter, Reason
-from felixresp.display.escaping import (
+from felixresp.tools.display.escaping import (
     printable,
     printable_value,
     reason_line,
     whole_characters,
 )
-from felixresp.display.explanations import pattern_line
-from felixresp.display.formatting import age, number
-from felixresp.display.task_calls import task_call
+from felixresp.tools.display.explanations import pattern_line
+from felixresp.tools.display.formatting import age, number
+from felixresp.tools.display.task_calls import task_call
+from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
 
 _REASONS_SHOWN = 10
 _CAUSES = {

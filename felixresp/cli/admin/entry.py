@@ -14,19 +14,19 @@ from felixresp.cli.admin.overview_request import group_keys
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, Terminal
-from felixresp.client.connection import Client, checked
-from felixresp.client.details import Description, EntryStory, Letter, Scheduled
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.overview import Overview, Stream, exactly, read_overview
-from felixresp.client.queues import ask_each, read_rows
 from felixresp.client.reply_maps import read_map
-from felixresp.client.steps import Steps, read_steps
 from felixresp.clock import SystemClock
-from felixresp.display.escaping import printable, shell_quoted, value_lines
-from felixresp.display.explanations import attempt_end, entry_state, long_reasons
-from felixresp.display.formatting import age, timestamp
-from felixresp.display.steps import unreadable
-from felixresp.display.task_calls import task_call
+from felixresp.tools.display.escaping import printable, shell_quoted, value_lines
+from felixresp.tools.display.explanations import attempt_end, entry_state, long_reasons
+from felixresp.tools.display.formatting import age, timestamp
+from felixresp.tools.display.steps import unreadable
+from felixresp.tools.display.task_calls import task_call
+from felixresp.tools.queries.connection import Client, checked
+from felixresp.tools.queries.details import Description, EntryStory, Letter, Scheduled
+from felixresp.tools.queries.overview import Overview, Stream, exactly, read_overview
+from felixresp.tools.queries.queues import ask_each, read_rows
+from felixresp.tools.queries.steps import Steps, read_steps
 
 _DESCRIPTION = "Show one job: its state, its delivery attempts and its fields."
 _EPILOG = """

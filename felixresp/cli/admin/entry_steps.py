@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.client.steps import GROUP, Join, Steps
-from felixresp.client.text_replies import as_bytes
-from felixresp.display.escaping import printable, reason_line, shell_quoted
-from felixresp.display.formatting import counted, number, timestamp
-from felixresp.display.jobs import content
-from felixresp.display.steps import child_of, join_summary, step_kind
+from felixresp.tools.display.escaping import printable, reason_line, shell_quoted
+from felixresp.tools.display.formatting import counted, number, timestamp
+from felixresp.tools.display.jobs import content
+from felixresp.tools.display.steps import child_of, join_summary, step_kind
+from felixresp.tools.queries.steps import GROUP, Join, Steps
+from felixresp.tools.queries.text_replies import as_bytes
 
 
 def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:

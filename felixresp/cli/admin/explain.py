@@ -25,31 +25,31 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.connection import Client
-from felixresp.client.details import Description, Position, Reason, Worker
 from felixresp.client.errors import FatalError
-from felixresp.client.overview import Group, Stream, exactly
-from felixresp.client.queues import Queue, affected, find_queue, keys_with
-from felixresp.client.queues.groups import (
-    as_description,
-    describe_each,
-    list_workers,
-    oldest_position,
-)
-from felixresp.client.queues.reasons import count_retries, retry_sample
-from felixresp.client.queues.schedules import Schedules, read_schedules
-from felixresp.client.reports.shortage_advice import advise
-from felixresp.client.reports.shortages import ask_shortages
-from felixresp.display.diagnosis import finding, worst_group
-from felixresp.display.escaping import printable, shell_quoted, wrapped
-from felixresp.display.explanations import (
+from felixresp.client.shortage_advice import advise
+from felixresp.client.shortages import ask_shortages
+from felixresp.tools.display.diagnosis import finding, worst_group
+from felixresp.tools.display.escaping import printable, shell_quoted, wrapped
+from felixresp.tools.display.explanations import (
     finished_part,
     oldest_unfinished,
     pattern_line,
     quoted,
 )
-from felixresp.display.formatting import age, counted, number, timestamp
-from felixresp.display.scheduling import group_limits, stream_settings
+from felixresp.tools.display.formatting import age, counted, number, timestamp
+from felixresp.tools.display.scheduling import group_limits, stream_settings
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.details import Description, Position, Reason, Worker
+from felixresp.tools.queries.overview import Group, Stream, exactly
+from felixresp.tools.queries.queues import Queue, affected, find_queue, keys_with
+from felixresp.tools.queries.queues.groups import (
+    as_description,
+    describe_each,
+    list_workers,
+    oldest_position,
+)
+from felixresp.tools.queries.queues.reasons import count_retries, retry_sample
+from felixresp.tools.queries.queues.schedules import Schedules, read_schedules
 
 _DESCRIPTION = "Explain the state of a queue, a group or a job, and what to do next."
 _EPILOG = """

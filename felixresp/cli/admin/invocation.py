@@ -11,11 +11,11 @@ from typing import Any
 
 from felixresp.cli.failures import fail
 from felixresp.cli.server_argument import URL_VARIABLE, parse_with_server
-from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.url import own_url
-from felixresp.display.escaping import printable
 from felixresp.system.processes import end_on_hangup
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.queries.connection import Client
 
 Subparsers = Any  # The type that add_subparsers returns is private.
 _PASSWORD = "FELIXRESP_PASSWORD"

@@ -5,11 +5,11 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 
-from felixresp.client.connection import Arg, Client
 from felixresp.client.errors import ReplyError
-from felixresp.client.overview import Overview, lacks_lists, read_overview
-from felixresp.client.queues import find_queue, keys_with
-from felixresp.display.escaping import printable
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.queries.connection import Arg, Client
+from felixresp.tools.queries.overview import Overview, lacks_lists, read_overview
+from felixresp.tools.queries.queues import find_queue, keys_with
 
 
 def group_keys(server: Client, name: bytes, group: bytes) -> Sequence[bytes]:

@@ -8,10 +8,8 @@ from itertools import zip_longest
 from felixresp.cli.admin.tasks import outage_lines
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
-from felixresp.client.overview import Group, ListQueue, Lists, Overview, Stream
-from felixresp.client.reports.shortage_advice import Advice
-from felixresp.client.reports.task_stats import Tasks
-from felixresp.display.diagnosis import (
+from felixresp.client.shortage_advice import Advice
+from felixresp.tools.display.diagnosis import (
     Finding,
     NextStep,
     Severity,
@@ -22,9 +20,11 @@ from felixresp.display.diagnosis import (
     stream_badge,
     timeout_advice,
 )
-from felixresp.display.escaping import printable, shell_quoted, wrapped
-from felixresp.display.formatting import age, counted, number, rate, timestamp
-from felixresp.display.scheduling import held_by, limit_notes, stream_notes
+from felixresp.tools.display.escaping import printable, shell_quoted, wrapped
+from felixresp.tools.display.formatting import age, counted, number, rate, timestamp
+from felixresp.tools.display.scheduling import held_by, limit_notes, stream_notes
+from felixresp.tools.queries.overview import Group, ListQueue, Lists, Overview, Stream
+from felixresp.tools.queries.reports.task_stats import Tasks
 
 _NOTHING = "-"
 _BAD = badge("full").sign

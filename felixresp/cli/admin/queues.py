@@ -15,18 +15,18 @@ from felixresp.cli.admin.tasks import failed_tasks
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
-from felixresp.client.connection import Arg, Client
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.overview import ListQueue, Overview, Stream
-from felixresp.client.queues import ask_queues
-from felixresp.client.queues.reasons import find_cause
-from felixresp.client.reports.shortage_advice import advise
-from felixresp.client.reports.shortages import ask_shortages
-from felixresp.client.reports.task_stats import NO_TASKS, Tasks
-from felixresp.display.diagnosis import BADGES, Finding, finding, findings
-from felixresp.display.escaping import printable, truncate
-from felixresp.display.explanations import pattern_line
-from felixresp.display.formatting import timestamp
+from felixresp.client.shortage_advice import advise
+from felixresp.client.shortages import ask_shortages
+from felixresp.tools.display.diagnosis import BADGES, Finding, finding, findings
+from felixresp.tools.display.escaping import printable, truncate
+from felixresp.tools.display.explanations import pattern_line
+from felixresp.tools.display.formatting import timestamp
+from felixresp.tools.queries.connection import Arg, Client
+from felixresp.tools.queries.overview import ListQueue, Overview, Stream
+from felixresp.tools.queries.queues import ask_queues
+from felixresp.tools.queries.queues.reasons import find_cause
+from felixresp.tools.queries.reports.task_stats import NO_TASKS, Tasks
 
 _DESCRIPTION = "Show which queues need attention and why, then list them, worst first."
 _EPILOG = """

@@ -7,14 +7,14 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import GREY, Terminal
-from felixresp.client.overview import Stream
-from felixresp.client.queues import Queue
-from felixresp.client.queues.schedules import Schedules
-from felixresp.display.diagnosis import stream_badge
-from felixresp.display.escaping import printable, wrapped
-from felixresp.display.formatting import due, number
-from felixresp.display.jobs import content
-from felixresp.display.scheduling import PREVIEW_COLUMNS, held_by, stream_notes
+from felixresp.tools.display.diagnosis import stream_badge
+from felixresp.tools.display.escaping import printable, wrapped
+from felixresp.tools.display.formatting import due, number
+from felixresp.tools.display.jobs import content
+from felixresp.tools.display.scheduling import PREVIEW_COLUMNS, held_by, stream_notes
+from felixresp.tools.queries.overview import Stream
+from felixresp.tools.queries.queues import Queue
+from felixresp.tools.queries.queues.schedules import Schedules
 
 _FIELDS = Column("Job", is_name=True, drop_order=2)
 _SCHEDULED = Column("Ticket"), Column("Due", is_name=True), _FIELDS

@@ -14,9 +14,12 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, RED, Terminal
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.reports.task_stats import (
+from felixresp.tools.display import task_stats as wording
+from felixresp.tools.display.escaping import shell_quoted
+from felixresp.tools.display.formatting import number
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.reports.task_stats import (
     NO_TASKS,
     SORTS,
     TaskRow,
@@ -27,9 +30,6 @@ from felixresp.client.reports.task_stats import (
     read_tasks,
     tasks_request,
 )
-from felixresp.display import task_stats as wording
-from felixresp.display.escaping import shell_quoted
-from felixresp.display.formatting import number
 
 _DESCRIPTION = (
     "Show which tasks fail, since when and why. Then list each task's jobs of the last"

@@ -23,9 +23,9 @@ from felixresp.cli.copy.collection_pages import (
 from felixresp.cli.copy.notes import CHANGED, Note, Notes
 from felixresp.cli.copy.paging import key_batches
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import Request, checked
-from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import ReplyError
+from felixresp.tools.queries.connection import Request, checked
+from felixresp.tools.queries.endpoint import Endpoint
 
 _ADD = {HASH: "HSET", LIST: "RPUSH", SET: "SADD", ZSET: "ZADD"}
 _LENGTH = {HASH: "HLEN", LIST: "LLEN", SET: "SCARD", ZSET: "ZCARD"}

@@ -12,8 +12,8 @@ from hashlib import blake2b
 from typing import Any
 
 from felixresp.cli.copy.paging import PAGE_BYTES, PAGE_FIRST, PAGE_MAX, next_count
-from felixresp.client.connection import Request, checked, packed
-from felixresp.client.endpoint import Endpoint, is_gone
+from felixresp.tools.queries.connection import Request, checked, packed
+from felixresp.tools.queries.endpoint import Endpoint, is_gone
 
 HASH, LIST, SET, ZSET = COLLECTIONS = b"hash", b"list", b"set", b"zset"
 _SCANS = {HASH: "HSCAN", SET: "SSCAN", ZSET: "ZSCAN"}

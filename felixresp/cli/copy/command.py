@@ -29,10 +29,10 @@ from felixresp.cli.copy.unchanged import unchanged
 from felixresp.cli.copy.value_copy import ValueCopy, read_fingerprints
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import checked
-from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.commands.glob import matches
+from felixresp.tools.queries.connection import checked
+from felixresp.tools.queries.endpoint import Endpoint
 
 _DESCRIPTION = (
     "Copy keys from one running server to another; each can be felixresp, Redis or"

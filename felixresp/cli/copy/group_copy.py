@@ -12,9 +12,9 @@ from typing import Any
 
 from felixresp.cli.copy.stream_info import GroupFacts
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import Arg, Request, checked
-from felixresp.client.endpoint import Endpoint, pairs
 from felixresp.engine.ids import MAX_ID, format_id
+from felixresp.tools.queries.connection import Arg, Request, checked
+from felixresp.tools.queries.endpoint import Endpoint, pairs
 
 _PAGE = 1000
 # On a Redis without XNACK, this consumer holds the entries that await redelivery, until

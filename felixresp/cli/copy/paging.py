@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from felixresp.client.endpoint import Endpoint
+from felixresp.tools.queries.endpoint import Endpoint
 
 Entry = tuple[bytes, Sequence[bytes]]
 

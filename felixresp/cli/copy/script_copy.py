@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from felixresp.cli.copy.notes import CHANGED, Notes
 from felixresp.cli.copy.stream_info import digest
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import checked
-from felixresp.client.endpoint import Endpoint, is_unknown, pairs
 from felixresp.client.errors import ReplyError
+from felixresp.tools.queries.connection import checked
+from felixresp.tools.queries.endpoint import Endpoint, is_unknown, pairs
 
 
 def copy_libraries(

@@ -27,10 +27,10 @@ from felixresp.cli.copy.stream_info import (
     parse_settings,
 )
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import checked
-from felixresp.client.endpoint import Endpoint, is_unknown, pairs
 from felixresp.client.errors import ReplyError
 from felixresp.engine.ids import parse_id
+from felixresp.tools.queries.connection import checked
+from felixresp.tools.queries.endpoint import Endpoint, is_unknown, pairs
 
 # Between two felixresp servers, a smaller stream is copied with DUMP and RESTORE.
 _DUMP_MAX_BYTES = 4 * 2**20

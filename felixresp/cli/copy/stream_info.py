@@ -9,8 +9,8 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from felixresp.cli.copy.paging import entry_pages
-from felixresp.client.connection import Request, checked, packed
-from felixresp.client.endpoint import Endpoint, is_gone, is_unknown, pairs
+from felixresp.tools.queries.connection import Request, checked, packed
+from felixresp.tools.queries.endpoint import Endpoint, is_gone, is_unknown, pairs
 
 _STREAM_PREFIX = b"["  # A stream's fingerprint is JSON; that of other types is hex.
 _REDIS_COMMANDS = ("XINFO", "GROUPS"), ("XINFO", "STREAM"), ("PEXPIRETIME",)

@@ -12,9 +12,9 @@ from collections.abc import Set as AbstractSet
 from felixresp.cli.copy.collection_pages import is_collection_fingerprint
 from felixresp.cli.copy.notes import Note
 from felixresp.cli.copy.stream_info import is_stream_fingerprint, read_facts
-from felixresp.client.connection import Request
-from felixresp.client.endpoint import Endpoint, ask_each
 from felixresp.client.errors import ReplyError
+from felixresp.tools.queries.connection import Request
+from felixresp.tools.queries.endpoint import Endpoint, ask_each
 
 _LONG_BYTES = 8192  # Longer strings are compared by ValueCopy, in small batches.
 

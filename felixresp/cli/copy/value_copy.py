@@ -14,10 +14,10 @@ from typing import Any, cast
 from felixresp.cli.copy.notes import CHANGED, Note, Notes
 from felixresp.cli.copy.paging import key_batches
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import Request, checked
-from felixresp.client.endpoint import Endpoint, is_gone
 from felixresp.client.errors import ReplyError
 from felixresp.engine.strings.hyperloglog import is_counter, without_count
+from felixresp.tools.queries.connection import Request, checked
+from felixresp.tools.queries.endpoint import Endpoint, is_gone
 
 _STRING = b"string"
 _GONE = -2  # PEXPIRETIME's reply for a key that has expired or been deleted.

@@ -14,11 +14,11 @@ from felixresp.cli.jobs.listing import job_table
 from felixresp.cli.jobs.lookup import add_queue, find_job, find_queue, read_filter
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
-from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError
-from felixresp.client.jobs import APPLIES, end_cancelled, subcommand
-from felixresp.display.escaping import printable
-from felixresp.display.jobs import CHANGES, NOT_ENDED, effect
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.jobs import CHANGES, NOT_ENDED, effect
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.jobs import APPLIES, end_cancelled, subcommand
 
 _SUMMARIES = {
     "run": "run scheduled, retrying or suspended jobs now",

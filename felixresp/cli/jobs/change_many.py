@@ -12,15 +12,15 @@ from felixresp.cli.jobs.lookup import Queue, add_filters, read_filter
 from felixresp.cli.jobs.summary import complete
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
-from felixresp.client.bulk.action import STATES, Action
-from felixresp.client.bulk.survey import SELECTION_MAX, Selection
-from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError
-from felixresp.client.jobs import Filter, Job
-from felixresp.display import bulk
-from felixresp.display.escaping import printable
-from felixresp.display.formatting import number
-from felixresp.display.jobs import content
+from felixresp.tools.display import bulk
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.formatting import number
+from felixresp.tools.display.jobs import content
+from felixresp.tools.queries.bulk.action import STATES, Action
+from felixresp.tools.queries.bulk.survey import SELECTION_MAX, Selection
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.jobs import Filter, Job
 
 # By name, because Windows has no SIGHUP.
 _STOP_SIGNALS = [s for s in signal.Signals if s.name in ("SIGINT", "SIGTERM", "SIGHUP")]

@@ -10,11 +10,11 @@ from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.jobs.lookup import find_streams
 from felixresp.cli.output.json_text import json_line
-from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError
-from felixresp.client.jobs import new_fields, stream_for
-from felixresp.display.escaping import printable
-from felixresp.display.jobs import content
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.jobs import content
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.jobs import new_fields, stream_for
 
 _DESCRIPTION = (
     "Enqueue a call of a task, or a job with any fields. The queue must exist."

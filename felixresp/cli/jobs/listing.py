@@ -19,14 +19,14 @@ from felixresp.cli.jobs.lookup import (
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
-from felixresp.client.bulk.listing import QueueScan
-from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.jobs import EVERYWHERE, STATES, Job
-from felixresp.client.steps import read_steps
-from felixresp.display.escaping import printable, reason_line, value_lines
-from felixresp.display.jobs import content, progress
 from felixresp.engine.partitions import queue_of
+from felixresp.tools.display.escaping import printable, reason_line, value_lines
+from felixresp.tools.display.jobs import content, progress
+from felixresp.tools.queries.bulk.listing import QueueScan
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.jobs import EVERYWHERE, STATES, Job
+from felixresp.tools.queries.steps import read_steps
 
 _LIST = (
     "List the first running, retrying, suspended, waiting and scheduled jobs of a"

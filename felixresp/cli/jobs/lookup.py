@@ -8,14 +8,14 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from felixresp.client.bulk.listing import QueueScan
-from felixresp.client.connection import Client, checked
 from felixresp.client.errors import FatalError
-from felixresp.client.jobs import EVERYWHERE, Filter, Job, with_group
-from felixresp.client.overview import Stream
-from felixresp.client.queues import read_streams, stream_requests
 from felixresp.client.reply_maps import read_map
-from felixresp.display.escaping import printable
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.queries.bulk.listing import QueueScan
+from felixresp.tools.queries.connection import Client, checked
+from felixresp.tools.queries.jobs import EVERYWHERE, Filter, Job, with_group
+from felixresp.tools.queries.overview import Stream
+from felixresp.tools.queries.queues import read_streams, stream_requests
 
 _ENTRY_ID = re.compile(rb"[0-9]{1,19}-[0-9]{1,19}")
 _CANDIDATES = 100

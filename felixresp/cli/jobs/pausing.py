@@ -14,12 +14,12 @@ from felixresp.cli.failures import Parser
 from felixresp.cli.jobs.lookup import add_queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.connection import Client, checked
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.overview import Stream
-from felixresp.client.queues import find_queue, keys_with
-from felixresp.display.escaping import printable
-from felixresp.display.formatting import counted
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.formatting import counted
+from felixresp.tools.queries.connection import Client, checked
+from felixresp.tools.queries.overview import Stream
+from felixresp.tools.queries.queues import find_queue, keys_with
 
 
 class _Command(NamedTuple):

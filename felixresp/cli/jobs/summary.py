@@ -9,12 +9,12 @@ from felixresp.cli.jobs.lookup import add_filters, add_queue, find_queue, read_f
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.client.bulk.action import STATES
-from felixresp.client.bulk.survey import Summary, Survey
-from felixresp.client.connection import Client
-from felixresp.display.escaping import printable
-from felixresp.display.explanations import pattern_line
-from felixresp.display.formatting import counted, number, timestamp
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.explanations import pattern_line
+from felixresp.tools.display.formatting import counted, number, timestamp
+from felixresp.tools.queries.bulk.action import STATES
+from felixresp.tools.queries.bulk.survey import Summary, Survey
+from felixresp.tools.queries.connection import Client
 
 _DESCRIPTION = (
     "Count the retrying jobs of a queue by task and by the pattern of their reasons, or"

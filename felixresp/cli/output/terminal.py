@@ -10,8 +10,8 @@ from shutil import get_terminal_size
 
 from felixresp.cli.output.table import Column, draw
 from felixresp.clock import SystemClock
-from felixresp.display.escaping import wrapped
-from felixresp.display.formatting import number
+from felixresp.tools.display.escaping import wrapped
+from felixresp.tools.display.formatting import number
 
 _INDENT = "  "
 BOLD, GREY, RED = "1", "2", "31"

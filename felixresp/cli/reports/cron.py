@@ -13,13 +13,13 @@ from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError
-from felixresp.client.reports.cron import CronRow, cron_request, read_cron_page
-from felixresp.display import reports
-from felixresp.display.escaping import printable, shell_quoted
-from felixresp.display.jobs import content
 from felixresp.engine.partitions import queue_of
+from felixresp.tools.display import reports
+from felixresp.tools.display.escaping import printable, shell_quoted
+from felixresp.tools.display.jobs import content
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.reports.cron import CronRow, cron_request, read_cron_page
 
 _LIST = "List the cron schedules of all queues, with their last and next runs."
 _LIST_EPILOG = """

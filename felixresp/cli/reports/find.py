@@ -13,11 +13,16 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.connection import Client
-from felixresp.client.reports.search import JobSearch
-from felixresp.display import reports
-from felixresp.display.escaping import printable, reason_line, reason_text, value_lines
-from felixresp.display.jobs import content, progress
+from felixresp.tools.display import reports
+from felixresp.tools.display.escaping import (
+    printable,
+    reason_line,
+    reason_text,
+    value_lines,
+)
+from felixresp.tools.display.jobs import content, progress
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.reports.search import JobSearch
 
 _DESCRIPTION = (
     "Search all queues for a job by its own ID, its entry ID or its ticket, and show"

@@ -13,9 +13,13 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError
-from felixresp.client.reports.workers import (
+from felixresp.tools.display import reports
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.formatting import age, number
+from felixresp.tools.display.jobs import content
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.reports.workers import (
     JOBS_MAX,
     LIST,
     Worker,
@@ -23,10 +27,6 @@ from felixresp.client.reports.workers import (
     read_workers,
     worker_requests,
 )
-from felixresp.display import reports
-from felixresp.display.escaping import printable
-from felixresp.display.formatting import age, number
-from felixresp.display.jobs import content
 
 _DESCRIPTION = (
     "List the workers of all queues with the jobs that they are running, the longest"

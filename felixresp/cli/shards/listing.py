@@ -16,12 +16,12 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import RED, Terminal
 from felixresp.config import Settings
-from felixresp.display.escaping import printable
-from felixresp.display.formatting import number
 from felixresp.shard_map import DATABASE_SLOTS, Process, Shard
 from felixresp.storage.base import StoreError
 from felixresp.storage.stores import is_url, open_map
 from felixresp.storage.survey import Report, Survey, node_of
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.formatting import number
 
 _COLUMNS = (
     Column("SHARD"),

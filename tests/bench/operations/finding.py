@@ -19,7 +19,7 @@ from tests.bench.harness.process import wait_until_quiet
 from tests.bench.harness.waits import longest_wait_ms
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire, entry_ids
-from tests.web.reader import Reader
+from tests.tools.web.reader import Reader
 
 _AT_ONCE, _WORKERS = 1000, 1000
 _FLAGS = "--group-max-in-flight=2000000", "--group-visibility-timeout-ms=3600000"

@@ -18,8 +18,8 @@ from tests.bench.harness.process import wait_until_quiet
 from tests.bench.harness.waits import longest_wait_ms
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire, entry_ids
-from tests.web.chromium import chromium
-from tests.web.process import pages
+from tests.tools.web.chromium import chromium
+from tests.tools.web.process import pages
 
 _AT_ONCE = 1000
 _FLAGS = ("--group-max-dead-letters=2000000", "--group-visibility-timeout-ms=3600000")

@@ -12,7 +12,7 @@ from redis import Redis
 from tests.cli.calls import Calls
 from tests.docs.rules import printed
 from tests.support.server_process import HOST, ServerProcess
-from tests.web.jobs import bury
+from tests.tools.web.jobs import bury
 
 HOSTILE = "\x1b[2J\u202eevil\x07"
 SHOWN = r"\x1b[2J\u202eevil\x07"

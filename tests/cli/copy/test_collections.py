@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from felixresp.client.endpoint import Endpoint
+from felixresp.tools.queries.endpoint import Endpoint
 from tests.cli.copy.servers import (
     FELIXRESP,
     NEW,

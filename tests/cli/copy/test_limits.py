@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from felixresp.cli.copy import stream_copy
-from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import ReplyError
+from felixresp.tools.queries.endpoint import Endpoint
 from tests.cli.copy.servers import (
     FELIXRESP,
     NEW,

@@ -5,11 +5,11 @@ import tracemalloc
 import hiredis
 import pytest
 
-from felixresp.client.reports.task_stats import read_tasks
 from felixresp.engine.groups.stored.eviction import evict
 from felixresp.engine.task_stats import HOUR_MS, bucket_of, bucket_start
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Error
+from felixresp.tools.queries.reports.task_stats import read_tasks
 from tests.commands.driver import Driver
 from tests.support.replies import as_dict
 

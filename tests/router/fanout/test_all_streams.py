@@ -12,7 +12,7 @@ from redis import ResponseError
 from tests.router.fanout.conftest import SHARDS, keys_of_all
 from tests.support.waiting import until
 from tests.support.wire import named
-from tests.web.reader import Reader
+from tests.tools.web.reader import Reader
 
 KEYS = keys_of_all("queue")
 

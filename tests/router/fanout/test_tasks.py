@@ -7,9 +7,9 @@ from types import SimpleNamespace
 
 import hiredis
 
-from felixresp.client.reports.task_stats import read_tasks
-from felixresp.display.task_stats import tasks_period
-from felixresp.web.pages.tasks import failed_tasks
+from felixresp.tools.display.task_stats import tasks_period
+from felixresp.tools.queries.reports.task_stats import read_tasks
+from felixresp.tools.web.pages.tasks import failed_tasks
 from tests.router.fanout.conftest import SHARDS, keys_of_all
 from tests.router.fanout.test_merges import Caller
 

@@ -11,7 +11,7 @@ from tests.support.memory_store import MemoryStore
 from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S, until
 from tests.support.wire import Wire
-from tests.web.reader import Reader
+from tests.tools.web.reader import Reader
 
 KEYS = [key.decode() for key in keys_of_all("jobs")]
 

@@ -7,7 +7,7 @@ from redis import Redis
 
 from felixresp.cli.subcommands import SUBCOMMANDS
 from tests.support.server_process import HOST, ServerProcess
-from tests.web.reader import Reader
+from tests.tools.web.reader import Reader
 
 HOUR_MS = 3_600_000
 

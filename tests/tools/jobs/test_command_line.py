@@ -9,7 +9,7 @@ from felixresp.cli import web
 from felixresp.cli.admin import dead
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.tasks import App, JobCancelled
-from felixresp.web import serving
+from felixresp.tools.web import serving
 
 
 def states(call, options=""):

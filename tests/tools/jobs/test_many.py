@@ -11,13 +11,13 @@ import pytest
 from redis import Redis, ResponseError
 
 from felixresp.client import round_trips
-from felixresp.client.bulk import action, survey
 from felixresp.client.partitions import partition_for
 from felixresp.client.step_format import steps_key
 from felixresp.engine.slots import hash_slot
 from felixresp.shard_map import ShardMap, even_shards
 from felixresp.tasks import App, JobCancelled, JobFailed
-from felixresp.web.pages import bulk, jobs
+from felixresp.tools.queries.bulk import action, survey
+from felixresp.tools.web.pages import bulk, jobs
 from tests.shards.nodes import Node
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import until

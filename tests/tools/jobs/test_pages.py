@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from felixresp.web.pages import jobs
-from felixresp.web.widgets.charts import chart, shares
+from felixresp.tools.web.pages import jobs
+from felixresp.tools.web.widgets.charts import chart, shares
 
 pytestmark = pytest.mark.usefixtures("mail")
 

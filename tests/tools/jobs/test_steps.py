@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from felixresp.client import steps
-from felixresp.client.bulk.listing import QueueScan
+from felixresp.tools.queries import steps
+from felixresp.tools.queries.bulk.listing import QueueScan
 from tests.tools.jobs.joins import JOB_ID, KEY, OUTCOMES, STEP, WAITS, suspended_parent
 
 GUIDE = Path(__file__).parents[3] / "docs" / "operate" / "dashboard.md"

@@ -11,7 +11,7 @@ from redis import Redis
 
 from felixresp.cli.jobs.pausing import PAUSE, RESUME
 from tests.support.server_process import HOST, ServerProcess
-from tests.web.reader import Reader
+from tests.tools.web.reader import Reader
 
 
 class Tools:

@@ -11,9 +11,9 @@ import pytest
 
 from conformance.servers import shard_flags
 from felixresp.client.errors import ReplyError
-from felixresp.client.reports.shortage_advice import advise
-from felixresp.client.reports.shortages import ask_shortages
 from felixresp.client.round_trips import run_trips
+from felixresp.client.shortage_advice import advise
+from felixresp.client.shortages import ask_shortages
 from felixresp.client.url import ServerUrl
 from felixresp.config import Settings
 from tests.server.running import RunningServer
@@ -22,7 +22,7 @@ from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, until
 from tests.tools.overview.conftest import Tools
-from tests.web.reader import Reader
+from tests.tools.web.reader import Reader
 
 RESULT = json.dumps({"status": "SUCCESSFUL", "return_value": "x" * 50_000})
 

@@ -23,7 +23,7 @@ from tests.support.replies import as_dict
 from tests.support.server_process import HOST
 from tests.support.waiting import until
 from tests.tools.overview.conftest import Tools
-from tests.web.reader import Reader
+from tests.tools.web.reader import Reader
 
 SIX = "a b c d e f"
 

@@ -8,10 +8,10 @@ from urllib.parse import urlencode
 
 import pytest
 
-from felixresp.client import queues
 from felixresp.client.partitions import partition_keys
 from felixresp.engine.groups.stats.overview import STATES
-from felixresp.web.dead_letters import search
+from felixresp.tools.queries import queues
+from felixresp.tools.web.dead_letters import search
 from tests.shards.nodes import Node
 from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S
@@ -108,7 +108,7 @@ def test_reasons_of_retries_are_added_up_to_a_limit(mail, monkeypatch):
     for count, key in enumerate(KEYS[:3], 1):
         fail(mail, key, count, "FAIL", "timeout")
     assert "6" in mail.page("/queue?key=mail").links
-    monkeypatch.setattr("felixresp.client.queues.reasons._QUEUE_RETRIES_MAX", 4)
+    monkeypatch.setattr("felixresp.tools.queries.queues.reasons._QUEUE_RETRIES_MAX", 4)
 
     page = mail.page("/queue?key=mail")
 

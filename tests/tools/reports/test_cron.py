@@ -5,7 +5,7 @@ import json
 import pytest
 
 from felixresp.cli.reports import cron as command
-from felixresp.web.reports import cron
+from felixresp.tools.web.pages import cron
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,7 @@ from uuid import uuid4
 import pytest
 
 from felixresp.client.job_format import job_id_at, result_key, store_result
-from felixresp.web.reports import search
+from felixresp.tools.web.pages import search
 
 
 def test_a_job_leads_to_its_page(reader, call, mail):

@@ -3,9 +3,9 @@
 import pytest
 from redis import Redis
 
-from felixresp.client.reports.cron import read_cron_page
-from felixresp.client.reports.search import JobSearch
-from felixresp.client.reports.workers import read_workers
+from felixresp.tools.queries.reports.cron import read_cron_page
+from felixresp.tools.queries.reports.search import JobSearch
+from felixresp.tools.queries.reports.workers import read_workers
 from tests.released.test_upgrade import last  # noqa: F401 (a fixture)
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess

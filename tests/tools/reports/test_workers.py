@@ -6,7 +6,7 @@ import pytest
 
 from felixresp.client.job_format import result_key
 from felixresp.tasks import App
-from felixresp.web.reports import workers
+from felixresp.tools.web.pages import workers
 from tests.tools.jobs.joins import JOB_ID, suspended_parent
 
 

@@ -1,0 +1,119 @@
+"""Say what is full and what helps, in the same words for the tools and the workers."""
+
+from __future__ import annotations
+
+import math
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from felixresp.client.shortages import Shortage
+from felixresp.client.url import ServerUrl
+
+_MIB = 2**20
+_PARTS = {
+    "results": "task results",
+    "streams": "streams with their groups and dead letters",
+    "lists": "lists",
+    "other": "other keys",
+}
+_TITLES = {
+    "maxmemory": "Memory is full",
+    "disk": "The disk is full",
+    "allocation": "The server is out of memory",
+}
+_REFUSED = "Commands that add data are refused, so queues may stop."
+_NEXT_STEPS = {
+    "disk": "Free or add disk space, or delete jobs. The server's log has the cause,"
+    " which may also be a disk that is too slow.",
+    "allocation": "Raise the memory limit of its process or container.",
+}
+_TLS_FLAGS = {
+    "ssl_ca_certs": "--cacert",
+    "ssl_ca_path": "--cacertdir",
+    "ssl_certfile": "--cert",
+    "ssl_keyfile": "--key",
+}
+_LARGEST_KEYS = "Find the largest keys", "--memkeys"
+
+
+@dataclass(frozen=True, slots=True)
+class Advice:
+    title: str
+    text: str
+    commands: Sequence[tuple[str, str]]  # What each does, and its line for a shell.
+
+
+def advise(shortages: Sequence[Shortage], url: ServerUrl) -> list[Advice]:
+    """Return one piece of advice for each cause, with the fullest shard's figures."""
+    by_cause = ([one for one in shortages if one.cause == cause] for cause in _TITLES)
+    return [_advice(alike, url) for alike in by_cause if alike]
+
+
+def _advice(alike: Sequence[Shortage], url: ServerUrl) -> Advice:
+    worst = max(alike, key=lambda one: one.used)
+    title = _TITLES[worst.cause]
+    if worst.shard is not None:
+        title += f" in shard {worst.shard}"
+    if len(alike) > 1:
+        title += f" and {len(alike) - 1} more"
+    if worst.cause == "maxmemory":
+        text, remedies = f"{_usage(worst)} {_REFUSED}", list(_remedies(worst))
+    else:
+        text, remedies = f"{_REFUSED} {_NEXT_STEPS[worst.cause]}", [_LARGEST_KEYS]
+    program = _redis_cli(url, as_same_user=worst.may_configure)
+    return Advice(title, text, [(why, f"{program} {args}") for why, args in remedies])
+
+
+def _usage(full: Shortage) -> str:
+    text = (
+        f"The data takes {_size(full.used)}, and maxmemory is {_size(full.maxmemory)}"
+    )
+    shares = [
+        f"{size / full.used:.0%} {_PARTS[name]}"
+        for name, size in sorted(full.used_by.items(), key=lambda part: -part[1])
+        if name in _PARTS and size * 100 >= full.used
+    ]
+    return f"{text}: {', '.join(shares)}." if shares else f"{text}."
+
+
+def _remedies(full: Shortage) -> Iterator[tuple[str, str]]:
+    results, lists = full.used_by.get("results", 0), full.used_by.get("lists", 0)
+    if results * 20 >= full.maxmemory and not full.expire_results:
+        yield "Let results expire early", "CONFIG SET maxmemory-expire-results yes"
+    more = f"CONFIG SET maxmemory {math.ceil(full.used * 1.5 / _MIB)}mb"
+    yield "Allow more, if the machine has it", more
+    if full.used_by.get("other", full.used) * 2 > full.used:
+        if lists and full.protect_jobs:
+            unprotect = "CONFIG SET maxmemory-protect-jobs no"
+            yield "If workers of lists only pop and delete, let them", unprotect
+        yield _LARGEST_KEYS
+
+
+def _size(size_bytes: int) -> str:
+    if size_bytes < _MIB:
+        return f"{size_bytes:,} B"
+    return f"{size_bytes / _MIB:,.1f} MiB"
+
+
+def _redis_cli(url: ServerUrl, *, as_same_user: bool) -> str:
+    """Return the call of redis-cli for this server. It prompts for a password."""
+    words = ["redis-cli"]
+    if url.scheme == "unix":
+        words += ["-s", url.path]
+    else:
+        words += ["-h", url.host, "-p", str(url.port)]
+    if url.database:
+        words += ["-n", str(url.database)]
+    if url.scheme == "rediss":
+        words.append("--tls")
+        for option, flag in _TLS_FLAGS.items():
+            if option in url.options:
+                words += [flag, url.options[option]]
+        if url.options.get("ssl_cert_reqs") == "none":
+            words.append("--insecure")
+    if url.user and as_same_user:
+        words += ["--user", url.user]
+    if url.user or url.password:
+        words.append("--askpass")
+    return shlex.join(words)

@@ -1,0 +1,1 @@
+"""What operators use: the dashboard, and all that it shares with ``cli``."""

@@ -1,0 +1,1 @@
+"""The wording that the command line and the dashboard share."""

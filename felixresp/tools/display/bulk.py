@@ -1,0 +1,104 @@
+"""Wording for a change of many jobs: the question, and the account."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.formatting import counted, number
+from felixresp.tools.queries.bulk.action import Action
+from felixresp.tools.queries.bulk.survey import SELECTION_MAX, Selection
+from felixresp.tools.queries.jobs import Filter
+
+TOO_OLD = "the server is too old to group, filter or change many jobs: upgrade it"
+_QUESTIONS = {
+    "run": "Run {} now",
+    "cancel": "Cancel {}",
+    "dead-letter": "Dead-letter {}",
+}
+_DONE = {
+    "run": "queued to run now",
+    "cancel": "cancelled",
+    "dead-letter": "dead-lettered",
+}
+_EFFECTS = {
+    ("run", "retrying"): "Their backoff ends, and they are redelivered before new jobs"
+    " of their priority. They keep their attempts.",
+    ("run", "scheduled"): "They join the waiting jobs now, and do not run again when"
+    " due.",
+    "cancel": "They are deleted from the stream, for all groups, and do not run. The"
+    " children that they wait for are cancelled too.",
+    "dead-letter": "They move to the dead-letter queue with their reasons and attempts,"
+    " and can be retried from there. Whoever waits for one learns that it has failed,"
+    " except in Celery. The action ends before a dead-letter queue is full.",
+}
+_NOT_ENDED = {
+    "result": "The result of {} could not be stored, so a caller that waits times out",
+    "steps": "The steps of {} could not be discarded, so children may still run",
+    "parent": "The parent of {} could not be told, and finds out within an hour",
+}
+_KEYS_SHOWN = 3
+
+
+def command(change: str, count: int, state: str = "") -> str:
+    """As ``Run 45 retrying jobs now``."""
+    return _QUESTIONS[change].format(counted(count, f"{state} job".strip()))
+
+
+def effect(change: str, state: str) -> str:
+    return _EFFECTS.get((change, state)) or _EFFECTS[change]
+
+
+def filter_rows(filter_: Filter) -> Sequence[tuple[str, str]]:
+    rows = (
+        ("Task", filter_.task, "No task"),
+        ("Reason", filter_.pattern, "No reason given"),
+        ("Text", filter_.text or None, ""),
+    )
+    return [(name, printable(v) or empty) for name, v, empty in rows if v is not None]
+
+
+def scope(selection: Selection) -> str:
+    """Which jobs a change leaves alone."""
+    text = "Jobs that match only later, or are running when it is their turn."
+    if selection.count >= SELECTION_MAX:
+        return f"{text} More may match: one action takes {number(SELECTION_MAX)}."
+    return text
+
+
+def outcome(action: Action) -> str:
+    total = action.selection.count
+    part = "" if action.done == total else f"{number(action.done)} of "
+    return f"{part}{counted(total, 'job')} {_DONE[action.change]}."
+
+
+def remarks(action: Action) -> Sequence[str]:
+    """What became of the other jobs, and what failed."""
+    lines = []
+    if action.gone:
+        were = counted(action.gone, "was", "were")
+        lines.append(f"{were} no longer {action.selection.state}.")
+    if action.unknown:
+        lines.append(f"For {number(action.unknown)} there was no reply: check them.")
+    if action.left:
+        why = ": the action was stopped" if action.is_stopped else ""
+        lines.append(f"{counted(action.left, 'was', 'were')} not changed{why}.")
+    keys: dict[str, list[bytes]] = {}
+    for key, error in action.errors.items():
+        keys.setdefault(error, []).append(key)
+    for error, names in keys.items():
+        more = len(names) - _KEYS_SHOWN
+        shown = ", ".join(map(printable, names[:_KEYS_SHOWN]))
+        lines.append(f"{shown}{f' and {more} more' * (more > 0)}: {explained(error)}")
+    for part, (count, error) in action.failures.items():
+        what = _NOT_ENDED[part].format(counted(count, "job"))
+        lines.append(f"{what}: {explained(error)}")
+    return lines
+
+
+def is_too_old(error: object) -> bool:
+    return str(error).startswith(("syntax error", "unknown subcommand"))
+
+
+def explained(error: str) -> str:
+    return TOO_OLD if is_too_old(error) else printable(error.encode())

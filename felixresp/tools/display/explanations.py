@@ -1,0 +1,209 @@
+"""Sentences that explain a job's state and attempts, shared by the command line and the
+dashboard."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from felixresp.tools.display.escaping import printable, reason_line, reason_text
+from felixresp.tools.display.formatting import age, due, timestamp
+from felixresp.tools.queries.details import (
+    Attempt,
+    EntryStory,
+    Letter,
+    Position,
+    Reason,
+)
+
+_EARLIEST_MS = 1_262_304_000_000  # 2010: an ID below this is not a timestamp.
+_TICKET_GONE = (
+    "Not in the stream",
+    (
+        "No entry or scheduled job has this ID. The job was deleted or cancelled, or"
+        " was scheduled and got a new ID when it came due."
+    ),
+)
+# The limits that hold back any waiting job of a group.
+_WAITS_FOR = {
+    "breaker": "The circuit breaker is open, so only single probes are delivered.",
+    "rate": "The job waits for the group's rate limit.",
+}
+_BLOCKS_REDELIVERY = frozenset(("paused", "dead-letters"))  # These stop redelivery too.
+_NEXT = "The next worker that polls gets the job"
+# The outcomes of an attempt, as XEXPLAIN names them.
+_OUTCOMES: Mapping[str, str] = {
+    "standing": "Running",
+    "lapse": "Claim expired",
+    "disconnect": "Worker disconnected",
+    "silent": "Nacked unprocessed",
+    "fail": "Failed",
+    "fatal": "Failed permanently",
+    "takeover": "Replaced by another claim",
+    "reclaim": "Reclaimed by the worker",
+    "removed": "Worker removed",
+    "restart": "Server killed",
+    "seek": "Group repositioned",
+    "copy": "Group copied",
+}
+
+
+def entry_state(
+    story: EntryStory,
+    letter: Letter | None,
+    attempts_max: int,
+    now: int,
+    blocked_by: Sequence[str] = (),
+    *,
+    has_tickets: bool = False,
+) -> tuple[str, str]:
+    """Return a label for the job's state, and an explanation.
+
+    ``letter`` is the job's dead letter, if any; ``attempts_max`` 0 means no limit;
+    ``blocked_by`` lists why the group is not delivering; ``has_tickets`` is set if the
+    stream schedules jobs.
+    """
+    if has_tickets and not story.present and story.state in ("finished", "absent"):
+        return _TICKET_GONE
+    if story.state in ("scheduled", "new", "finished"):
+        return _without_history(story, now, blocked_by)
+    if not story.present:
+        listed = ", but still in the dead-letter queue" if letter else ""
+        return "Deleted", f"The entry is no longer in the stream{listed}."
+    if story.state == "dead":
+        return "Dead", _dead_letter_text(story, letter, now)
+    return _pending(story, attempts_max, now, blocked_by)
+
+
+def _without_history(
+    story: EntryStory, now: int, blocked_by: Sequence[str]
+) -> tuple[str, str]:
+    if story.state == "scheduled":
+        text = f"The job is due at {due(story.until, now)}, and then gets a new ID."
+        return "Scheduled", f"{text} Until then, XDEL cancels it."
+    if story.state == "new":
+        key = f"Its key is “{printable(story.key)}”." if story.key else ""
+        why = _waits_for(story, blocked_by) or key
+        return "Waiting", f"The job has not been delivered yet. {why}".rstrip()
+    return "Finished", "Acknowledged, discarded or skipped. Its history is not kept."
+
+
+def _pending(
+    story: EntryStory, attempts_max: int, now: int, blocked_by: Sequence[str]
+) -> tuple[str, str]:
+    next_attempt = _attempt(story.attempts + 1, attempts_max)
+    if story.state == "suspended":
+        reason = quoted(story.history[-1].reason) if story.history else ""
+        latest = f"It resumes at {due(story.until, now)}, or when it is woken."
+        return "Suspended", f"The job waits without a worker{reason}. {latest}"
+    if story.state == "delayed":
+        until = timestamp(story.until, now)
+        text = f"The job's backoff ends at {until}. Next is {next_attempt}."
+        reason = quoted(story.history[-1].reason) if story.history else ""
+        return "Retrying", f"{text} The last one failed{reason}." if reason else text
+    if story.state == "owed":
+        if why := _waits_for(story, blocked_by):
+            return "Waiting", f"{why} Next is {next_attempt}."
+        is_delivering = _BLOCKS_REDELIVERY.isdisjoint(blocked_by)
+        when = _NEXT if is_delivering else "The job goes first when delivery resumes"
+        return "Waiting", f"{when}: {next_attempt}."
+    return "Running", _running_text(story, attempts_max, now)
+
+
+def _waits_for(story: EntryStory, blocked_by: Sequence[str]) -> str:
+    """Name the limit that holds a waiting job back; empty if none does."""
+    key = f"“{printable(story.key)}”"
+    if story.behind:
+        return f"The job waits behind {printable(story.behind)}, of the same key {key}."
+    if story.key and "keys" in blocked_by and "lookahead" not in blocked_by:
+        return f"The job waits for the rate limit of its key {key}."
+    return next((text for name, text in _WAITS_FOR.items() if name in blocked_by), "")
+
+
+def _dead_letter_text(story: EntryStory, letter: Letter | None, now: int) -> str:
+    when = f" at {timestamp(letter.dead_at, now)}" if letter else ""
+    reason = quoted(story.last_reason)
+    if letter and letter.cause == "consumer":
+        worker = printable(letter.last_consumer)
+        text = f"{worker} failed the job permanently{when}{reason}."
+        if not worker or any(one.ended != "fatal" for one in story.history[-1:]):
+            text = f"It was made a dead letter by hand{when}{reason}."
+    else:
+        text = f"Attempt {story.attempts}, the last one, ended{when}{reason}."
+    return f"{text} It is not delivered again unless it is redriven."
+
+
+def _running_text(story: EntryStory, attempts_max: int, now: int) -> str:
+    lasted = story.history[-1].lasted if story.history else 0
+    this = _attempt(story.attempts, attempts_max)
+    worker = printable(story.consumer)
+    text = f"{worker} has been running the job for {age(lasted)}: {this}."
+    if not story.until:
+        return text
+    if story.renewed:
+        return (
+            f"{text} Its claim is being renewed, so no other worker gets the job."
+            " If the job hangs, stop its worker."
+        )
+    is_last = story.attempts == attempts_max
+    then = "becomes a dead letter" if is_last else "is redelivered"
+    until = timestamp(story.until, now)
+    return f"{text} Unless acknowledged or extended by {until}, it {then}."
+
+
+def _attempt(number: int, attempts_max: int) -> str:
+    return (
+        f"attempt {number} of {attempts_max}" if attempts_max else f"attempt {number}"
+    )
+
+
+def quoted(reason: bytes) -> str:
+    """Format a reason as a suffix; empty without one."""
+    return f": “{reason_line(reason)}”" if reason else ""
+
+
+def pattern_line(row: Reason) -> str:
+    """Name a group of failures: by its pattern, unless all have the same exception."""
+    return printable(row.pattern) if row.varies else reason_line(row.reason)
+
+
+def long_reasons(story: EntryStory) -> Sequence[tuple[str, str]]:
+    """Return the reasons of which lists show only a part, newest first, each with a
+    title. One that repeats is returned once."""
+    first = max(story.attempts - len(story.attempted), 0) + 1
+    reasons = [
+        (f"Attempt {number}", attempt.reason)
+        for number, attempt in enumerate(story.attempted, first)
+    ]
+    titles: dict[str, str] = {}
+    for title, reason in (*reversed(reasons), ("Last failure", story.last_reason)):
+        if (text := reason_text(reason)).strip() != reason_line(reason):
+            titles.setdefault(text, title)
+    return [(title, text) for text, title in titles.items()]
+
+
+def attempt_end(attempt: Attempt) -> str:
+    known = _OUTCOMES.get(attempt.ended, attempt.ended.capitalize())
+    return f"{known}{quoted(attempt.reason)}"
+
+
+def oldest_unfinished(
+    entry: EntryStory, attempts_max: int, now: int, blocked_by: Sequence[str] = ()
+) -> str:
+    """Describe a group's oldest unfinished job."""
+    why = entry_state(entry, None, attempts_max, now, blocked_by)[1]
+    return f"Oldest unfinished job: {printable(entry.id)}. {why}"
+
+
+def finished_part(position: Position, now: int) -> str:
+    """Describe how much of the stream the group has finished."""
+    if position.cursor == position.tail:
+        return "everything"
+    if position.cursor == b"0-0":
+        return "nothing yet"
+    return f"everything up to {entry_time(position.cursor, now)}"
+
+
+def entry_time(id_: bytes, now: int) -> str:
+    """Return when an entry was enqueued, or its ID if that is not a timestamp."""
+    ms = int(id_.partition(b"-")[0] or b"0")
+    return timestamp(ms, now) if _EARLIEST_MS < ms <= now + 1000 else printable(id_)

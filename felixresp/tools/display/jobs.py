@@ -1,0 +1,78 @@
+"""Wording for lists of jobs, and for the changes to one job."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.explanations import entry_time
+from felixresp.tools.display.formatting import age, due
+from felixresp.tools.display.scheduling import preview
+from felixresp.tools.display.task_calls import task_call
+from felixresp.tools.queries.jobs import Fields, Job
+
+# What can fail after a cancellation.
+NOT_ENDED = {
+    "result": "Its result could not be stored, so a caller that waits for it times out",
+    "steps": "Its steps could not be discarded, so its children may still run",
+}
+
+
+class Wording(NamedTuple):
+    verb: str
+    done: str
+    refusal: str  # Why the change does not apply.
+
+
+CHANGES = {
+    "run": Wording(
+        "Run",
+        "is waiting for a worker",
+        "Only a scheduled, retrying or suspended job can be run now.",
+    ),
+    "cancel": Wording(
+        "Cancel",
+        "was cancelled",
+        "Only an unfinished job can be cancelled.",
+    ),
+}
+
+
+def content(fields: Fields, columns: int = 400) -> str:
+    """The call of a task job, or else the start of the fields."""
+    return task_call(fields, columns) or preview(fields, columns)
+
+
+def progress(job: Job, now: int) -> str:
+    """What a job waits for, or since when, as ``due 14:30:00, in 2 h``."""
+    if job.state == "scheduled":
+        return f"due {due(job.until, now)}"
+    if job.state == "retrying":
+        return f"attempt {job.attempts + 1} at {due(job.until, now)}"
+    if job.state == "suspended":
+        return f"at most until {due(job.until, now)}"
+    if job.state == "running":
+        return f"for {age(now - job.since)} on {printable(job.consumer)}"
+    time = entry_time(job.id, now)
+    return f"enqueued {time}" if time != printable(job.id) else "time unknown"
+
+
+def effect(change: str, job: Job) -> str:
+    if change == "cancel" and job.state == "running":
+        return (
+            "The job is deleted from the stream, for all groups, and is not retried."
+            " Its code is not killed: a task stops at its next step or set_progress,"
+            " and otherwise runs to its end. If it then succeeds, its result says so."
+            " The children that it waits for are cancelled too."
+        )
+    if change == "cancel":
+        text = "The job is deleted from the stream, for all groups, and does not run."
+        children = " The children that it waits for are cancelled too."
+        return text + children if job.state == "suspended" else text
+    if job.state == "suspended":
+        return "The job resumes now, and is suspended again unless its step has ended."
+    if job.state == "scheduled":
+        return "The job joins the waiting jobs now, and does not run again when due."
+    return (
+        "The backoff ends, and the job is redelivered before new ones of its priority."
+    )

@@ -1,0 +1,83 @@
+"""Wording for the search for a job, all workers and all cron schedules."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from felixresp.engine.partitions import queue_of
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.formatting import age, counted, due, number, timestamp
+from felixresp.tools.queries.reports.cron import CronRow
+from felixresp.tools.queries.reports.search import JobSearch, Result
+from felixresp.tools.queries.reports.workers import QUEUES_MAX, Roster
+
+NOT_FOUND = (
+    "The job may have finished without a result, or its result may have expired. Jobs"
+    " and results that your user may not read are not searched."
+)
+_STATUSES = {"SUCCESSFUL": "Succeeded", "SUCCESS": "Succeeded", "FAILURE": "Failed"}
+_QUEUES = 3
+
+
+def queue_name(key: bytes) -> str:
+    return printable(queue_of(key))
+
+
+def shards_down(count: int) -> str:
+    shards = counted(count, "shard is", "shards are")
+    return f"{shards} down, and {'its' if count == 1 else 'their'} queues are left out."
+
+
+def search_summary(search: JobSearch) -> str:
+    counts = (len(search.jobs), "job"), (len(search.results), "result")
+    if found := " and ".join(counted(*one) for one in counts if one[0]):
+        return f"Found {found}"
+    return "Not found so far" if search.cursor else "Not found"
+
+
+def result_title(result: Result) -> str:
+    status = _STATUSES.get(result.status, result.status.capitalize() or "Result")
+    return f"{status} in {queue_name(result.key) if result.key else 'Celery'}"
+
+
+def roster_summary(roster: Roster) -> str:
+    if not roster.names:
+        return "No workers"
+    workers = counted(len(roster.names), "worker")
+    if not roster.busy:
+        return f"{workers}, idle"
+    busy = (
+        workers
+        if roster.busy == len(roster.names)
+        else f"{number(roster.busy)} of {workers}"
+    )
+    return f"{counted(roster.running, 'job')} running on {busy}"
+
+
+def queue_names(queues: Sequence[bytes], count: int = _QUEUES) -> str:
+    shown, more = ", ".join(map(printable, queues[:count])), len(queues[count:])
+    if len(queues) >= QUEUES_MAX:
+        return f"{shown} and at least {more} more" if more else f"{shown}, …"
+    return f"{shown} and {more} more" if more else shown
+
+
+def last_run(row: CronRow, now: int) -> str:
+    if not row.last:
+        return "None known"
+    return f"{timestamp(row.last, now)}, {age(now - row.last, 1)} ago"
+
+
+def next_run(row: CronRow, now: int) -> str:
+    return due(row.next, now) if row.next else "Stopped: see the server's log"
+
+
+def run_effect(row: CronRow, now: int) -> str:
+    text = "One more job is enqueued, even if the last run is still waiting."
+    return f"{text} The next run stays at {due(row.next, now)}." if row.next else text
+
+
+def schedule_name(row: CronRow) -> str:
+    """The name of a task's schedule repeats its line and zone, which are left out."""
+    if not row.name.startswith(b"task:"):
+        return printable(row.name)
+    return printable(row.name[5:].replace(b" %b %b" % (row.line, row.tz), b"", 1))

@@ -1,0 +1,144 @@
+"""Sentences and labels for what makes jobs wait on purpose: the schedule, keys, rates
+and the breaker; and for what a stream keeps. Shared by the command line and the
+dashboard."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from felixresp.tools.display.escaping import (
+    printable,
+    printable_value,
+    truncate,
+    whole_characters,
+)
+from felixresp.tools.display.formatting import counted, due, number, period
+from felixresp.tools.queries.overview import Group, Stream
+
+_RETENTIONS = {
+    "acked": "acked (trims spare what a group needs)",
+    "queue": "queue (finished entries are deleted)",
+}
+_HELD_AS = {
+    "new": "has not been given entry {}",
+    "pending": "has not finished entry {}",
+    "dead": "has entry {} as a dead letter",
+}
+_PREVIEW_FIELDS, PREVIEW_COLUMNS, _PREVIEW_BYTES = 8, 60, 1024
+
+
+def pace(setting: str) -> str:
+    """Describe a rate, ``COUNT MS``; empty for ``none``."""
+    count, _, ms = setting.partition(" ")
+    return f"{number(int(count))} per {period(int(ms))}" if ms else ""
+
+
+def limit_notes(group: Group) -> Iterator[str]:
+    """Yield a sentence for each limit that the group has or has reached."""
+    blocked_by = group.blocked_by
+    if "breaker" in blocked_by and group.state != "breaker":
+        yield "The circuit breaker is open until a job is acknowledged."
+    if rate := pace(group.rate):
+        verb = "is at its" if "rate" in blocked_by else "has a"
+        yield f"The group {verb} rate limit of {rate}."
+    if "keys" in blocked_by:
+        yield "Every key with waiting jobs is at its limit."
+    elif group.keys_blocked:
+        verb = "is at its" if group.keys_blocked == 1 else "are at their"
+        keys = counted(group.keys, "key")
+        yield f"{number(group.keys_blocked)} of {keys} {verb} limit."
+    if group.keys_blocked and (rate := pace(group.key_rate)):
+        yield f"Each key gets {rate}."
+    if "lookahead" in blocked_by:
+        yield "The look-ahead memory is full, so later jobs cannot overtake."
+    if group.expired:
+        yield f"{counted(group.expired, 'job')} expired by max-age-ms."
+
+
+def stream_notes(stream: Stream, now: int) -> Iterator[str]:
+    """Yield sentences on the jobs to come, and on a stream that refuses jobs."""
+    counts = (
+        (stream.scheduled, "scheduled job"),
+        (stream.cron_schedules, "cron schedule"),
+    )
+    if parts := [counted(count, noun) for count, noun in counts if count]:
+        when = f"; next due at {due(stream.next_due, now)}" if stream.next_due else ""
+        yield f"{' and '.join(parts)}{when}."
+    if full := list(filter(_is_full, stream.streams)):
+        limit, count = number(full[0].max_backlog), counted(len(full), "partition")
+        where = f" in {count}" if len(stream.streams) > 1 else ""
+        yield f"The backlog is at its limit of {limit}{where}, so XADD is refused."
+
+
+def _is_full(stream: Stream) -> bool:
+    backlogs = [
+        one.waiting + one.in_work + one.delayed + one.suspended for one in stream.groups
+    ]
+    return 0 < stream.max_backlog <= max(backlogs, default=stream.length)
+
+
+def held_by(stream: Stream) -> str:
+    """Say what keeps the stream from shrinking; empty unless its retention waits for
+    groups."""
+    if stream.retention not in ("acked", "queue") or not stream.length:
+        return ""
+    if not stream.group_count:
+        return "Without a group, the stream keeps every entry."
+    hold = stream.held_by
+    if hold is None:
+        return ""
+    why = _HELD_AS.get(hold.state, "needs entry {}").format(printable(hold.id))
+    if stream.retention == "queue":  # Later entries are deleted all the same.
+        return f"The oldest entry stays in the stream: {printable(hold.group)} {why}."
+    return f"The stream cannot shrink further: {printable(hold.group)} {why}."
+
+
+def stream_settings(stream: Stream) -> Sequence[tuple[str, str]]:
+    """Return the stream's settings that differ from Redis's ways, with labels."""
+    retention = "" if stream.retention == "limits" else stream.retention
+    pairs = (
+        ("Retention", _RETENTIONS.get(retention, retention)),
+        ("Max backlog", number(stream.max_backlog) if stream.max_backlog else ""),
+        ("Due field", printable(stream.due_field)),
+        ("Unique field", printable(stream.unique_field)),
+    )
+    return [(label, value) for label, value in pairs if value]
+
+
+def group_limits(settings: Mapping[str, bytes]) -> Sequence[tuple[str, str]]:
+    """Return those of a group's scheduling settings that are in effect, with labels."""
+    if settings.get("mode") == b"redis":
+        return []
+    text = {name: printable(value) for name, value in settings.items()}
+    key, in_flight = text.get("key-field", ""), int(text.get("key-max-in-flight", 0))
+    failures, _, pause_ms = text.get("breaker", "").partition(" ")
+    age_ms = int(text.get("max-age-ms", 0))
+    pairs = (
+        ("Key field", key),
+        ("In flight per key", key and (number(in_flight) if in_flight else "no limit")),
+        ("Rate per key", key and pace(text.get("key-rate", ""))),
+        ("Priority field", text.get("priority-field", "")),
+        ("Rate", pace(text.get("rate", ""))),
+        ("Breaker", pause_ms and _breaker(int(failures), int(pause_ms))),
+        ("Max age", period(age_ms) if age_ms else ""),
+    )
+    return [(label, value) for label, value in pairs if value]
+
+
+def _breaker(failures: int, pause_ms: int) -> str:
+    return f"after {counted(failures, 'failure')}, one job every {period(pause_ms)}"
+
+
+def preview(
+    fields: Sequence[tuple[bytes, bytes]], columns: int = PREVIEW_COLUMNS
+) -> str:
+    """Return the start of a job's fields, as one escaped line."""
+    pairs = ["=".join(map(_start, pair)) for pair in fields[:_PREVIEW_FIELDS]]
+    more = " …" if len(fields) > _PREVIEW_FIELDS else ""
+    return truncate(" ".join(pairs) + more, columns)
+
+
+def _start(value: bytes) -> str:
+    if len(value) > _PREVIEW_BYTES:
+        return printable(whole_characters(value[:_PREVIEW_BYTES]))
+    return printable_value(value)

@@ -1,0 +1,100 @@
+"""List the jobs of a queue over all of its streams."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from felixresp.client.reply_maps import read_map
+from felixresp.tools.queries.connection import Request
+from felixresp.tools.queries.jobs import Filter, Job
+
+_COUNT_MAX = 1000
+_DUE_SHIFT = 136  # A cursor of the scheduled jobs begins with a due time.
+
+
+class QueueScan:
+    """About ``count`` jobs of these states, one state after the other. Send
+    ``request()`` and pass its reply to ``take()``, until ``is_done``.
+
+    The streams are merged by ID, or by due time. With a filter they follow one another
+    instead, as each may be searched for long.
+    """
+
+    def __init__(
+        self,
+        keys: Sequence[bytes],
+        group: bytes,
+        states: Sequence[str],
+        filter_: Filter,
+        count: int,
+        cursor: str = "",
+    ) -> None:
+        """Raises ValueError for a bad cursor."""
+        self.jobs: list[Job] = []
+        self._keys, self._group, self._filter, self._count = keys, group, filter_, count
+        state, position, *stream = (cursor or f"{states[0]}-0").split("-")
+        self._states = states[states.index(state) :]
+        self._cursors: dict[int, int] = {}  # By the index of each unfinished stream.
+        self._next = self._shift = 0  # The first is the stream that is furthest behind.
+        self._ahead: list[tuple[tuple[int, int], Job]] = []  # Of that one, by rank.
+        self._begin(int(position, 16), int(stream[0]) if stream else 0)
+
+    @property
+    def cursor(self) -> str:
+        """Where another scan can continue; empty at the end."""
+        if not self._states:
+            return ""
+        return f"{self._states[0]}-{self._cursors[self._next]:x}-{self._next}"
+
+    @property
+    def is_done(self) -> bool:
+        return not self._states or len(self.jobs) >= self._count
+
+    def request(self) -> Request:
+        shares = 1 if self._filter else len(self._cursors)
+        count = min(max((self._count - len(self.jobs)) // shares, 1), _COUNT_MAX)
+        target = self._keys[self._next], self._group, self._states[0]
+        options = "COUNT", count, *self._filter.options()
+        return "XJOB", "SCAN", *target, f"{self._cursors[self._next]:x}", *options
+
+    def take(self, reply: Any) -> None:
+        at = self._next
+        for row in reply[1]:
+            job = replace(read_map(Job, row), key=self._keys[at])
+            ms, _, sequence = job.id.partition(b"-")
+            position = job.until if self._shift else int(ms) << 64 | int(sequence)
+            self._ahead.append((self._rank(at, position), job))
+        self._cursors[at] = int(reply[0], 16)
+        if not self._cursors[at]:
+            del self._cursors[at]
+        self._ahead.sort(key=lambda pair: pair[0])
+        ready = len(self._ahead)
+        if self._cursors:
+            last, self._next = min((self._reached(at), at) for at in self._cursors)
+            ready = sum(rank <= last for rank, _ in self._ahead)
+        self.jobs += [job for _, job in self._ahead[:ready]]
+        del self._ahead[:ready]
+        if not self._cursors:
+            self._states = self._states[1:]
+            self._begin(0, 0)
+
+    def _begin(self, cursor: int, first: int) -> None:
+        """Find each stream's cursor from that of the stream that is furthest behind."""
+        if not 0 <= first < len(self._keys):
+            raise ValueError(first)
+        is_by_due = tuple(self._states[:1]) == ("scheduled",) and not self._filter
+        shift = self._shift = _DUE_SHIFT if is_by_due else 0
+        self._next = first
+        self._cursors = dict.fromkeys(range(first, len(self._keys)), 0)
+        if not self._filter:
+            for at in range(len(self._keys)):
+                self._cursors[at] = (cursor >> shift) + (at < first) << shift
+        self._cursors[first] = cursor
+
+    def _reached(self, at: int) -> tuple[int, int]:
+        return self._rank(at, self._cursors[at] >> self._shift)
+
+    def _rank(self, at: int, position: int) -> tuple[int, int]:
+        return (at, position) if self._filter else (position, at)

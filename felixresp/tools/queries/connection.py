@@ -1,0 +1,241 @@
+"""A small blocking RESP2 client for the command-line tools.
+
+It has no dependencies, so the tools run without extras and start in a fifth of the time
+that importing redis-py takes. Replies are returned raw, because redis-py's dicts lose
+fields that repeat within an entry.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from copy import copy
+from dataclasses import replace
+from getpass import getpass
+from typing import Any
+
+from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.round_trips import RoundTrips, T, run_trips
+from felixresp.client.url import BadUrl, ServerUrl
+from felixresp.tools.queries.text_replies import as_bytes, as_text
+
+Arg = bytes | str | int
+Request = Sequence[Arg]
+
+_CONNECT_TIMEOUT_S = 10
+_REPLY_TIMEOUT_S = 120
+# Limits on replies; no Redis-protocol server exceeds them.
+_LINE_MAX_BYTES = 64 * 1024
+_BULK_MAX_BYTES = 2**32
+_ARRAY_MAX = 2**31
+_DEPTH_MAX = 32
+_CLOSED = "it closed the connection"
+_NOT_RESP = "it speaks another protocol"
+_AUTH_ERRORS = "NOAUTH", "WRONGPASS"
+
+
+class Client:
+    """A connection to one server. Methods raise FatalError if the server is
+    unreachable; the next request reconnects."""
+
+    def __init__(self, url: str, variable: str = "") -> None:
+        """``variable`` names the environment variable that may hold the password."""
+        try:
+            self.url = ServerUrl.parse(url)
+        except BadUrl as error:
+            raise FatalError(str(error)) from None
+        self.name = self.url.name
+        self._variable = variable
+        self._password = self.url.password or os.environ.get(variable) or None
+        self._connection: socket.socket | None = None
+        self.ask_all([])
+
+    @property
+    def signed_in_url(self) -> ServerUrl:
+        """The URL with the password in use, wherever that has come from."""
+        return replace(self.url, password=self._password or "")
+
+    def ask(self, *args: Arg) -> Any:
+        """Send one command and return its reply. Raises ReplyError."""
+        return checked(self.ask_all([args]))[0]
+
+    def ask_all(self, requests: Iterable[Request]) -> list[Any]:
+        """Pipeline the commands. An error reply is returned as a ReplyError."""
+        encoded = [packed(args) for args in requests]
+        self.send(b"".join(encoded))
+        return self.receive(len(encoded))
+
+    def run(self, trips: RoundTrips[T]) -> T:
+        return run_trips(trips, lambda sent: as_text(self.ask_all(as_bytes(sent))))
+
+    def send(self, data: bytes) -> None:
+        with self._translating_errors():
+            while self._connection is None:
+                self._connect()
+            try:
+                self._connection.sendall(data)
+            except ConnectionError:
+                self._raise_last_error()
+                raise
+
+    def receive(self, count: int) -> list[Any]:
+        with self._translating_errors():
+            return [self._read() for _ in range(count)]
+
+    def at_port(self, port: int, host: str = "") -> Client:
+        """Connect to a port of ``host``, or of this server's, as the same user."""
+        other = copy(self)
+        scheme = "redis" if self.url.scheme == "unix" else self.url.scheme
+        host = host or ("localhost" if self.url.scheme == "unix" else self.url.host)
+        other.name = f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}"
+        other.url = replace(self.url, scheme=scheme, host=host, port=port, database=0)
+        other._connection = None
+        other.ask_all([])
+        return other
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._replies.close()
+            self._connection.close()
+            self._connection = None
+
+    @contextmanager
+    def _translating_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except BadUrl as error:
+            msg = f"{self.name}: {error}"
+            raise FatalError(msg) from None
+        except OSError as error:
+            self.close()
+            msg = f"{self.name} does not answer: {error.strerror or error}"
+            raise FatalError(msg) from None
+
+    def _raise_last_error(self) -> None:
+        """Raise the error that the server sent before it disconnected, if any, for
+        example about a value that is too large."""
+        reply = None
+        with suppress(OSError):
+            while True:
+                reply = self._read()
+        if isinstance(reply, ReplyError):
+            self.close()
+            msg = f"{self.name} closed the connection: {reply}"
+            if "bulk length" in msg:
+                msg += "; raise its proto-max-bulk-len"
+            raise FatalError(msg)
+
+    def _connect(self) -> None:
+        """Connect and authenticate. If a password is needed and stdin is a terminal,
+        prompt for it and return disconnected, so that the caller tries again."""
+        self._connection = connect(self.url, _CONNECT_TIMEOUT_S)
+        self._replies = self._connection.makefile("rb")
+        if self.url.scheme != "unix":
+            self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._connection.settimeout(_REPLY_TIMEOUT_S)
+        # PING reveals whether a password is needed. A NOPERM reply to it is harmless.
+        requests: list[Request] = [("PING",)]
+        if self.url.database:
+            requests.insert(0, ("SELECT", self.url.database))
+        if self._password is not None:
+            user = [self.url.user] if self.url.user else []
+            requests.insert(0, ("AUTH", *map(os.fsencode, (*user, self._password))))
+        *replies, pong = self.ask_all(requests)
+        if str(pong).startswith(("NOAUTH", "DENIED")):
+            replies.append(pong)
+        error = next((r for r in replies if isinstance(r, ReplyError)), None)
+        if error is None:
+            return
+        self.close()
+        # A server that does not know AUTH echoes the password: cut that off.
+        msg = f"{self.name}: {str(error).partition(', with args')[0]}"
+        if not str(error).startswith(_AUTH_ERRORS):
+            raise FatalError(msg)
+        if self._password is None and sys.stdin.isatty():
+            with suppress(EOFError):
+                self._password = getpass(f"password for {self.name}: ")
+                return
+        msg = f"{msg.rstrip('.')}: put the password into {self._variable}"
+        raise FatalError(msg)
+
+    def _read(self, depth: int = 0) -> Any:
+        """Read one RESP2 reply. Raises OSError for malformed input."""
+        line = self._replies.readline(_LINE_MAX_BYTES)
+        kind, rest = line[:1], line[1:-2]
+        if not line.endswith(b"\r\n"):
+            raise OSError(_NOT_RESP if line else _CLOSED)
+        if kind == b"$":
+            size = _number(rest, -1, _BULK_MAX_BYTES)
+            return None if size < 0 else self._read_bulk(size)
+        if kind == b":":
+            return _number(rest, -(2**63), 2**63 - 1)
+        if kind == b"*" and depth < _DEPTH_MAX:
+            count = _number(rest, -1, _ARRAY_MAX)
+            return None if count < 0 else [self._read(depth + 1) for _ in range(count)]
+        if kind == b"-":
+            return ReplyError(rest.decode("utf-8", "replace").removeprefix("ERR "))
+        if kind == b"+":
+            return rest
+        raise OSError(_NOT_RESP)
+
+    def _read_bulk(self, size: int) -> bytes:
+        data = self._replies.read(size + 2)
+        if len(data) < size + 2:
+            raise OSError(_CLOSED)
+        return data[:-2]
+
+
+def checked(replies: list[Any]) -> list[Any]:
+    """Return the replies, or raise the first ReplyError among them."""
+    for reply in replies:
+        if isinstance(reply, ReplyError):
+            raise reply
+    return replies
+
+
+def packed(args: Request) -> bytes:
+    """Encode a command as a RESP array of bulk strings."""
+    parts = [b"*%d\r\n" % len(args)]
+    for arg in args:
+        data = arg if isinstance(arg, bytes) else str(arg).encode()
+        parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
+    return b"".join(parts)
+
+
+def _number(digits: bytes, minimum: int, maximum: int) -> int:
+    """Parse an integer. Raises OSError if it is malformed or out of range."""
+    try:
+        number = int(digits)
+    except ValueError:
+        raise OSError(_NOT_RESP) from None
+    if not minimum <= number <= maximum:
+        raise OSError(_NOT_RESP)
+    return number
+
+
+def connect(url: ServerUrl, timeout_s: float) -> socket.socket:
+    """Open a socket. Raises OSError, or BadUrl for an unusable TLS option."""
+    if url.scheme == "unix":
+        return _connect_unix(url.path, timeout_s)
+    context = url.tls_context() if url.scheme == "rediss" else None
+    connection = socket.create_connection((url.host, url.port), timeout_s)
+    if context is None:
+        return connection
+    return context.wrap_socket(connection, server_hostname=url.host)
+
+
+def _connect_unix(path: str, timeout_s: float) -> socket.socket:
+    if not hasattr(socket, "AF_UNIX"):
+        msg = "this system has no Unix sockets; use a redis:// URL"
+        raise BadUrl(msg)
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.settimeout(timeout_s)
+        connection.connect(path)
+    except OSError:
+        connection.close()
+        raise
+    return connection

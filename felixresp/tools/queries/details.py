@@ -1,0 +1,219 @@
+"""Dataclasses for the replies of XGROUP DESCRIBE, WORKERS, CLAIMS and HOUR, of XDLQ,
+XEXPLAIN, XSCHEDULE and XCRON.
+
+Parse a reply with ``read_map(Description, reply)``. Times are Unix milliseconds and
+durations are milliseconds. A field that the server omits is 0 or empty. The field
+``stream`` is the key that a row came from: an ID is unique only within its partition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from felixresp.tools.queries.overview import Group
+
+REASONS_MAX = 1000  # The server's limit: a list this long may be incomplete.
+
+
+@dataclass(frozen=True, slots=True)
+class Oldest:
+    id: bytes = b""
+    age: int = 0
+    state: str = ""
+    holder: bytes = b""
+    attempts: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Description:
+    """The reply of XGROUP DESCRIBE."""
+
+    head: bytes = b""
+    cursor: bytes = b""
+    tail: bytes = b""
+    lag: int = 0
+    backlog: int = 0
+    in_flight: int = 0
+    claimed: int = 0
+    delayed: int = 0
+    owed: int = 0
+    dead_letters: int = 0
+    redriven: int = 0
+    oldest_pending: Oldest | None = None
+    next_deadline: int = 0
+    blocked_by: Sequence[str] = ()
+    paused: int = 0
+    visibility_ms: int = 0
+    settings: Mapping[str, bytes] = field(default_factory=dict)
+    state: str = ""
+    since: int = 0
+    finished: int = 0
+    finished_rate: float = 0.0
+    blocked_since: int = 0
+    allowed: Sequence[str] = ()
+    allowed_on_jobs: Sequence[str] = ()
+    allowed_on_many_jobs: Sequence[str] = ()
+    keys: int = 0
+    keys_ready: int = 0
+    unseen: int = 0
+    expired: int = 0
+    suspended: int = 0
+
+    def as_row(self, name: bytes) -> Group:
+        """Build the row of a group that XOVERVIEW left out: it lists only the worst."""
+        return Group(
+            name=name,
+            state=self.state,
+            since=self.since,
+            waiting=self.lag,
+            in_work=self.claimed,
+            delayed=self.delayed,
+            finished_rate=self.finished_rate,
+            dead_letters=self.dead_letters,
+            blocked_by=self.blocked_by,
+            keys=self.keys,
+            rate=self.settings.get("rate", b"none").decode(),
+            key_rate=self.settings.get("key-rate", b"none").decode(),
+            expired=self.expired,
+            suspended=self.suspended,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Worker:
+    """A row of XGROUP WORKERS."""
+
+    name: bytes = b""
+    holds: int = 0
+    oldest: bytes = b""
+    attempts: int = 0
+    since: int = 0
+    until: int = 0
+    last_poll: int = 0
+    connected: int = 0
+    stream: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """A row of XGROUP CLAIMS."""
+
+    id: bytes = b""
+    attempts: int = 0
+    since: int = 0
+    until: int = 0
+    stream: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class Hour:
+    """The reply of XGROUP HOUR."""
+
+    until: int = 0
+    added: Sequence[int] = ()
+    finished: Sequence[int] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Reason:
+    """A row of XDLQ REASONS or XGROUP RETRIES."""
+
+    reason: bytes = b""
+    cause: str = ""
+    count: int = 0
+    first: int = 0
+    last: int = 0
+    # Only when counted by pattern. ``reason`` is then the exception of the latest job.
+    id: bytes = b""
+    pattern: bytes = b""
+    pattern_id: str = ""
+    varies: int = 0
+    stream: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class Letter:
+    """A dead letter from XDLQ LIST or SCAN. Only SCAN returns ``fields`` (name-value
+    pairs, None if the entry was deleted); ``cut`` is set if values were truncated."""
+
+    id: bytes = b""
+    present: int = 0
+    attempts: int = 0
+    cause: str = ""
+    reason: bytes = b""
+    last_consumer: bytes = b""
+    first_delivered: int = 0
+    dead_at: int = 0
+    redriven: int = 0
+    fields: Sequence[tuple[bytes, bytes]] | None = None
+    cut: int = 0
+    stream: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    consumer: bytes = b""
+    began: int = 0
+    lasted: int = 0
+    ended: str = ""
+    reason: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class EntryStory:
+    """The reply of XEXPLAIN with an ID."""
+
+    id: bytes = b""
+    state: str = ""
+    present: int = 0
+    attempts: int = 0
+    deliveries: int = 0
+    first_delivered: int = 0
+    consumer: bytes = b""
+    user: bytes = b""
+    until: int = 0
+    last_reason: bytes = b""
+    history: Sequence[Attempt] = ()
+    key: bytes = b""  # The value of the group's key-field.
+    behind: bytes = b""  # The entry of that key that this one waits for.
+    renewed: int = 0  # The claim is being renewed.
+
+    @property
+    def attempted(self) -> Sequence[Attempt]:
+        """The history without its suspension, which is no attempt."""
+        return [one for one in self.history if one.ended != "suspend"]
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """The reply of XEXPLAIN without an ID."""
+
+    cursor: bytes = b""
+    head: bytes = b""
+    tail: bytes = b""
+    pending_above_cursor: int = 0
+    blocked_by: Sequence[str] = ()
+    waits_for: EntryStory | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Scheduled:
+    """A row of XSCHEDULE LIST."""
+
+    id: bytes = b""
+    due: int = 0
+    fields: Sequence[tuple[bytes, bytes]] = ()
+    stream: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class Cron:
+    """A row of XCRON LIST. ``next`` is 0 if the schedule has stopped."""
+
+    name: bytes = b""
+    line: bytes = b""
+    tz: bytes = b""
+    stamp: bytes = b""
+    next: int = 0
+    fields: Sequence[tuple[bytes, bytes]] = ()

@@ -1,0 +1,119 @@
+"""A client for copy and backup that detects the server's kind and capabilities."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import cached_property
+from typing import Any
+
+from felixresp.client.errors import FatalError, ReplyError
+from felixresp.tools.queries.connection import Client, Request, packed
+
+_MIN_REDIS_MAJOR = 7
+_GONE_ERRORS = (
+    "no such key",
+    "WRONGTYPE",
+    "NOGROUP",
+    "The XGROUP subcommand requires the key",
+)
+
+
+class Endpoint(Client):
+    """A connection to felixresp, Redis or Valkey. The constructor raises FatalError if
+    the server is unreachable, older than Redis 7, or a Sentinel."""
+
+    def __init__(self, url: str, variable: str) -> None:
+        super().__init__(url, variable)
+        try:
+            self._identify()
+        except BaseException:
+            self.close()
+            raise
+
+    def _identify(self) -> None:
+        info = self._info("INFO", "server")
+        # Two databases of one server count as different endpoints. None without INFO.
+        run_id = info.get("run_id")
+        self.identity = None if run_id is None else (run_id, self.url.database)
+        if info:
+            self.is_felixresp = "felixresp_version" in info
+            version = info.get("redis_version", "0")
+            self._mode = info.get("redis_mode") or info.get("server_mode")
+        else:  # INFO is in @dangerous, which many users lack. Every user has HELLO.
+            hello = pairs(self.ask("HELLO", 2))
+            self.is_felixresp = self._has_command("XDLQ")
+            version, self._mode = hello[b"version"].decode(), hello[b"mode"].decode()
+        if self._mode == "sentinel":
+            msg = f"{self.name} is a Sentinel: use the address of the primary"
+            raise FatalError(msg)
+        major = version.partition(".")[0]
+        if major.isdecimal() and int(major) < _MIN_REDIS_MAJOR:
+            msg = f"{self.name} is Redis {version}: update it to 7.0 or later first"
+            raise FatalError(msg)
+
+    @cached_property
+    def has_nack(self) -> bool:
+        """Whether the server has XNACK, which Redis added in 8.8."""
+        return self._has_command("XNACK")
+
+    @cached_property
+    def has_field_expiry(self) -> bool:
+        """Whether hash fields can expire, which Redis added in 7.4."""
+        return self._has_command("HPEXPIRETIME")
+
+    @cached_property
+    def is_shard(self) -> bool:
+        """Whether this is a shard or cluster node with only some of the keys."""
+        if self._mode != "cluster":
+            return False
+        info = self._info("CLUSTER", "INFO")
+        if self.is_felixresp:
+            return info.get("cluster_size", "1") != "1"
+        return (info.get("cluster_size"), info.get("cluster_slots_ok")) != (
+            "1",
+            "16384",
+        )
+
+    def other_databases(self) -> Sequence[str]:
+        """Return the names of the non-empty databases other than the selected one."""
+        names = self._info("INFO", "keyspace")
+        return [name for name in names if name != f"db{self.url.database}"]
+
+    def _has_command(self, command: str) -> bool:
+        """Probe for a command by sending it without arguments, which does nothing.
+        COMMAND INFO would need a permission that some users lack."""
+        (reply,) = self.ask_all([(command,)])
+        return not is_unknown(reply)
+
+    def _info(self, *args: str) -> dict[str, str]:
+        """Parse an INFO-style reply. An error reply gives an empty dict."""
+        (reply,) = self.ask_all([args])
+        if not isinstance(reply, bytes):
+            return {}
+        lines = reply.decode("utf-8", "replace").splitlines()
+        return dict(line.split(":", 1) for line in lines if ":" in line)
+
+
+def ask_each(
+    endpoints: Sequence[Endpoint], requests: Iterable[Request]
+) -> list[list[Any]]:
+    """Send one pipeline to several servers, which then execute it in parallel."""
+    encoded = [packed(args) for args in requests]
+    for endpoint in endpoints:
+        endpoint.send(b"".join(encoded))
+    return [endpoint.receive(len(encoded)) for endpoint in endpoints]
+
+
+def is_gone(reply: object) -> bool:
+    """Whether the reply says that the key or group has been deleted or replaced."""
+    return isinstance(reply, ReplyError) and str(reply).startswith(_GONE_ERRORS)
+
+
+def is_unknown(reply: object) -> bool:
+    """Whether the reply says that the server lacks the command."""
+    return isinstance(reply, ReplyError) and str(reply).startswith("unknown command")
+
+
+def pairs(reply: Sequence[Any]) -> dict[bytes, Any]:
+    """Convert a RESP2 map, a flat list of names and values, to a dict."""
+    return dict(zip(reply[::2], reply[1::2], strict=True))

@@ -1,0 +1,184 @@
+"""The requests and replies by which both tools find, cancel and enqueue jobs."""
+
+from __future__ import annotations
+
+import json
+import random
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from felixresp.client.cancelling import RESULT_TTL_S, discard_all_steps
+from felixresp.client.errors import ReplyError
+from felixresp.client.job_format import job_id_at, job_id_of, store_result
+from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition_keys
+from felixresp.client.round_trips import Command, RoundTrips
+from felixresp.client.step_format import steps_key
+from felixresp.tools.queries.connection import Arg
+from felixresp.tools.queries.overview import Stream
+from felixresp.tools.queries.text_replies import as_bytes, as_text
+
+STATES = "running", "retrying", "suspended", "waiting", "scheduled"
+# In this order, a job that comes due during a search is not missed.
+EVERYWHERE = "scheduled", "all"
+# The states in which each change applies.
+APPLIES = {
+    "run": ("scheduled", "retrying", "suspended"),
+    "cancel": ("scheduled", "waiting", "running", "retrying", "suspended"),
+}
+Fields = Sequence[tuple[bytes, bytes]]
+# What follows a change, such as storing results: for how many jobs it failed, and why.
+Failures = dict[str, tuple[int, str]]
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """An empty task or pattern stands for the jobs that have none."""
+
+    text: bytes = b""
+    task: bytes | None = None
+    pattern: bytes | None = None
+
+    def __bool__(self) -> bool:
+        return bool(self.options())
+
+    def options(self) -> Sequence[Arg]:
+        given = {"TEXT": self.text or None, "TASK": self.task, "PATTERN": self.pattern}
+        pairs = ((name, value) for name, value in given.items() if value is not None)
+        return [word for pair in pairs for word in pair]
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A row of XJOB SCAN or GET."""
+
+    id: bytes = b""
+    state: str = ""
+    attempts: int = 0
+    consumer: bytes = b""
+    since: int = 0
+    until: int = 0
+    reason: bytes = b""
+    fields: Fields = ()
+    cut: int = 0
+    key: bytes = b""  # Of its stream. The client adds it.
+
+    def field(self, name: bytes) -> bytes:
+        return next((value for each, value in self.fields if each == name), b"")
+
+
+def task_job_id(entry_id: bytes, fields: Fields) -> str:
+    """The job's own ID; empty if it is no task job."""
+    first = {as_text(name): as_text(value) for name, value in reversed(fields)}
+    return job_id_of(as_text(entry_id), first) if first.get("task") else ""
+
+
+def subcommand(change: str, state: str) -> str:
+    """That of XJOB, for a job that was confirmed in this state."""
+    return "revoke" if (change, state) == ("cancel", "running") else change
+
+
+def end_cancelled(key: bytes, job: Job) -> RoundTrips[tuple[str, str] | None]:
+    """After XJOB CANCEL, end the wait for a task job's result, delete its steps and
+    cancel its children. Return the part that failed, and the error."""
+    stream, job_id = as_text(key), task_job_id(job.id, job.fields)
+    if not job_id:
+        return None
+    has_steps = job.state == "suspended"
+    failures = yield from end_all_cancelled(
+        stream, [job_id], RESULT_TTL_S, has_steps=has_steps
+    )
+    return next(((part, error) for part, (_, error) in failures.items()), None)
+
+
+def end_all_cancelled(
+    stream: str, job_ids: Sequence[str], ttl_s: float, *, has_steps: bool = False
+) -> RoundTrips[Failures]:
+    """With a ``ttl_s`` of 0 no result is stored."""
+    if not job_ids:
+        return {}
+    stores = [s for j in job_ids for s in store_result(stream, j, ttl_s, "CANCELLED")]
+    *stored, with_steps = yield [
+        *stores,
+        ("EXISTS", *(steps_key(stream, job_id) for job_id in job_ids)),
+    ]
+    # A failure from before a redrive is replaced.
+    taken = [set_ for set_, reply in zip(stores, stored, strict=True) if reply is None]
+    results = yield [("GET", set_[1]) for set_ in taken]
+    again: list[Command] = []
+    for set_, old in zip(taken, results, strict=True):
+        if isinstance(old, str) and "SUCCESSFUL" not in old[:30]:
+            again += ("DELEX", set_[1], "IFEQ", old), set_
+    failures = failures_of("result", stored + (yield again)[1::2])
+    # Most jobs have no steps, and cancelling those needs no permission to look.
+    if has_steps or (isinstance(with_steps, int) and with_steps):
+        try:
+            yield from discard_all_steps(stream, job_ids)
+        except ReplyError as error:
+            return {"steps": (1 if has_steps else with_steps, str(error)), **failures}
+    return failures
+
+
+def failures_of(part: str, replies: Sequence[Any]) -> Failures:
+    errors = [reply for reply in replies if isinstance(reply, ReplyError)]
+    return {part: (len(errors), str(errors[0]))} if errors else {}
+
+
+def stream_for(name: bytes, keys: Sequence[bytes], fields: Fields) -> bytes:
+    """The stream of a queue that takes a new job, as a task's producer chooses it.
+    Raises ValueError."""
+    partitions = [key for key in keys if key != name]
+    first = dict(reversed(fields))
+    if not partitions or not (together := first.get(b"key") or first.get(b"unique")):
+        return random.choice(partitions or keys)
+    count = min(len(partitions), PARTITIONS_MAX)
+    if set(as_text(list(keys))) != set(partition_keys(as_text(name), count)):
+        msg = "the number of partitions is unclear: name the partition for this key"
+        raise ValueError(msg)
+    key: bytes = as_bytes(partition_for(as_text(name), count, as_text(together)))
+    return key
+
+
+def with_group(streams: Sequence[Stream], name: bytes) -> Sequence[Stream]:
+    """Leave out the streams that are known to have only other groups."""
+    return [
+        stream
+        for stream in streams
+        if len(stream.groups) < stream.group_count
+        or name in ([group.name for group in stream.groups] or [name])
+    ] or streams
+
+
+def new_fields(
+    task: bytes, args: bytes, kwargs: bytes, pairs: Sequence[bytes], now_ms: int
+) -> Fields:
+    """The fields of a job that a person typed; ``pairs`` are ``name=value``. Raises
+    ValueError with the mistake."""
+    fields = []
+    for pair in pairs:
+        name, equals, value = pair.partition(b"=")
+        if not (name and equals):
+            msg = "write each field as name=value"
+            raise ValueError(msg)
+        fields.append((name, value))
+    if not task:
+        if args or kwargs or not fields:
+            msg = "name a task, or give fields without arguments"
+            raise ValueError(msg)
+        return fields
+    own = {
+        b"task": task,
+        b"id": job_id_at(now_ms).encode(),
+        b"args": _checked(args, list, "args must be a JSON array"),
+        b"kwargs": _checked(kwargs, dict, "kwargs must be a JSON object"),
+    }
+    return [(name, value) for name, value in (own | dict(fields)).items() if value]
+
+
+def _checked(text: bytes, kind: type, mistake: str) -> bytes:
+    try:
+        if not text or isinstance(json.loads(text.decode()), kind):
+            return text
+    except (ValueError, RecursionError) as error:
+        mistake = f"{mistake}: {error}"
+    raise ValueError(mistake)

@@ -1,0 +1,246 @@
+"""The streams that a queue's name stands for, its own and its partitions: how to find
+them, ask them all, and take them as one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, fields, replace
+from itertools import groupby
+from typing import Any, TypeVar
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.reply_maps import named, read_map
+from felixresp.client.round_trips import Command, RoundTrips, ask
+from felixresp.engine.partitions import many_fail, queue_of
+from felixresp.engine.rates import DIGITS
+from felixresp.tools.queries.details import Claim, Letter, Reason, Scheduled, Worker
+from felixresp.tools.queries.overview import (
+    Group,
+    Overview,
+    Stream,
+    exactly,
+    read_overview,
+)
+from felixresp.tools.queries.text_replies import as_bytes
+
+STREAMS_MAX = 1024  # Four times the partitions that a queue can have at once.
+STATES = (
+    "full", "stuck", "breaker", "unread", "nogroup", "overdue", "behind", "cap",
+    "overfull", "dying", "failing", "paused", "runs", "idle",
+)  # fmt: skip
+_GROUP_SUMS = (
+    "waiting", "in_work", "delayed", "owed", "finished", "finished_rate",
+    "dead_letters", "dead_hour", "keys", "keys_blocked", "expired", "suspended",
+    "ran_twice",
+)  # fmt: skip
+# Workers serve all partitions.
+_GROUP_HIGHEST = "oldest", "last_poll", "workers", "consumers", "advised_timeout"
+_STREAM_SUMS = (
+    "length", "added", "added_rate", "waiting", "in_work", "finished_rate",
+    "dead_letters", "scheduled", "cron_schedules",
+)  # fmt: skip
+
+_Row = TypeVar("_Row", Claim, Letter, Reason, Scheduled, Worker)
+
+
+@dataclass(frozen=True, slots=True)
+class Queue(Stream):
+    """A queue's streams as one, under the queue's name."""
+
+    partitions: Sequence[Stream] = ()  # Empty if it has only its own stream.
+
+    @property
+    def streams(self) -> Sequence[Stream]:
+        return self.partitions or (self,)
+
+
+def stream_requests(name: bytes) -> list[tuple[str | bytes | int, ...]]:
+    """A partition's own key stands for that partition alone."""
+    patterns = [exactly(name)]
+    if b"{" not in name:
+        patterns.append(exactly(name) + b":{[0-9]*}")
+    count = STREAMS_MAX + 1
+    return [("XOVERVIEW", "MATCH", each, "COUNT", count) for each in patterns]
+
+
+def read_streams(name: bytes, replies: Iterable[Any]) -> tuple[list[Stream], int]:
+    """The queue's streams by key, and the server's time. Raises ValueError."""
+    overviews = [read_overview(reply) for reply in replies]
+    rows = [row for overview in overviews for row in overview.rows]
+    streams = [row for row in rows if name in (row.key, queue_of(row.key))]
+    if len(streams) > STREAMS_MAX:
+        msg = f"the queue has more than {STREAMS_MAX:,} partitions: name one of them"
+        raise ValueError(msg)
+    return sorted(streams, key=lambda row: (len(row.key), row.key)), overviews[-1].now
+
+
+def find_queue(name: bytes) -> RoundTrips[tuple[Queue | None, int]]:
+    """The queue, if it exists, and the server's time."""
+    replies = as_bytes((yield from ask(*stream_requests(name))))
+    try:
+        streams, now = read_streams(name, replies)
+    except ValueError as error:
+        raise ReplyError(str(error)) from None
+    return as_queue(name, streams) if streams else None, now
+
+
+def keys_with(queue: Stream, group: bytes) -> Sequence[bytes]:
+    """The keys of the streams that have the group, which may be one of those that
+    XOVERVIEW leaves out. If none has it, any key, for the server to say so."""
+    members = queue.members(group)
+    return [
+        stream.key
+        for stream in queue.streams
+        if stream.key in members or stream.group_count > len(stream.groups)
+    ] or [queue.streams[0].key]
+
+
+def ask_each(
+    keys: Sequence[bytes], request: Callable[[bytes], Command]
+) -> RoundTrips[dict[bytes, Any]]:
+    """The replies by key. Raises the first error."""
+    replies = yield from ask(*map(request, keys))
+    return dict(zip(keys, as_bytes(replies), strict=True))
+
+
+def ask_each_if_possible(
+    keys: Sequence[bytes], *requests: Callable[[bytes], Command]
+) -> RoundTrips[dict[bytes, Any]]:
+    """The replies to the first request that is not refused. For details that the user
+    may not read, or that an older server lacks."""
+    found: dict[bytes, Any] = {}
+    for request in requests:
+        left = [key for key in keys if key not in found]
+        for key, reply in zip(left, (yield list(map(request, left))), strict=True):
+            if not isinstance(reply, ReplyError):
+                found[key] = as_bytes(reply)
+    return found
+
+
+def read_rows(kind: type[_Row], replies: Mapping[bytes, Any]) -> list[_Row]:
+    """The rows of all replies, each with the key of its stream."""
+    return [
+        replace(read_map(kind, row), stream=key)
+        for key, reply in replies.items()
+        for row in reply
+    ]
+
+
+def ask_queues(*options: bytes | str | int) -> RoundTrips[Overview]:
+    """An overview with a row for each queue, and the lists. A server that refuses to
+    rank queues, as an older one does, gives a row for each stream."""
+    for more in (("LISTS", "BYQUEUE"), ("LISTS",), ()):
+        (reply,) = as_bytes((yield [("XOVERVIEW", *options, *more)]))
+        if not isinstance(reply, ReplyError):
+            return _read_queues(reply) if "BYQUEUE" in more else read_overview(reply)
+        if not any(text in str(reply) for text in ("syntax error", "BYQUEUE")):
+            break
+    raise reply
+
+
+def _read_queues(reply: Any) -> Overview:
+    def queues(streams: Sequence[Stream], rows: Sequence[Any]) -> Sequence[Queue]:
+        pairs = zip((named(row)["queue"] for row in rows), streams, strict=True)
+        return [
+            as_queue(name, [stream for _, stream in each])
+            for name, each in groupby(pairs, key=lambda pair: pair[0])
+        ]
+
+    found, raw = read_overview(reply), named(reply)
+    worst = queues(found.worst, raw.get("worst", ()))
+    return replace(found, rows=queues(found.rows, raw["rows"]), worst=worst)
+
+
+def as_queue(name: bytes, streams: Sequence[Stream]) -> Queue:
+    """With the state and the figures by which XOVERVIEW BYQUEUE ranks it."""
+    worst = min(streams, key=lambda stream: (rank(stream.state), not stream.groups))
+    values = {field.name: getattr(worst, field.name) for field in fields(Stream)}
+    queue = Queue(**values)
+    if [stream.key for stream in streams] != [name]:
+        queue = _summed(replace(queue, key=name, partitions=streams))
+    dead = queue.dead_letters if queue.state == "dying" else 0
+    if queue.state in ("dying", "runs") and many_fail(
+        queue.retrying, dead, queue.finished_rate
+    ):
+        first, *others = sorted(queue.groups, key=lambda group: -group.delayed)
+        first = replace(first, state="failing", since=first.failing_since)
+        return replace(queue, state="failing", groups=[first, *_worst_first(others)])
+    return queue
+
+
+def _summed(queue: Queue) -> Queue:
+    streams = queue.partitions
+    named_groups: dict[bytes, list[Group]] = {}
+    for stream in streams:
+        for group in stream.groups:
+            named_groups.setdefault(group.name, []).append(group)
+    groups = _worst_first(map(as_group, named_groups.values()))
+    holds = [stream.held_by for stream in streams if stream.held_by]
+    return replace(
+        queue,
+        **sums(streams, _STREAM_SUMS),
+        newest=max((stream.newest for stream in streams), key=id_order),
+        oldest=max(stream.oldest for stream in streams),
+        added_hour=added_up(stream.added_hour for stream in streams),
+        finished_hour=added_up(stream.finished_hour for stream in streams),
+        groups=groups,
+        group_count=max(len(groups), *(stream.group_count for stream in streams)),
+        next_due=earliest(stream.next_due for stream in streams),
+        held_by=min(holds, key=lambda hold: id_order(hold.id), default=None),
+    )
+
+
+def as_group(members: Sequence[Group]) -> Group:
+    """The groups of one name in several partitions, in the worst of their states."""
+    worst = min(members, key=lambda group: rank(group.state))
+    longest = max(members, key=lambda group: group.longest_run)
+    failing = min(
+        members, key=lambda group: (not group.failing_id, group.failing_since)
+    )
+    limits = [limit for group in members for limit in group.blocked_by]
+    deliverable = sum(group.deliverable or 0 for group in members)
+    return replace(
+        worst,
+        **sums(members, _GROUP_SUMS),
+        **{name: max(getattr(g, name) for g in members) for name in _GROUP_HIGHEST},
+        since=earliest(group.since for group in members if group.state == worst.state),
+        blocked_by=list(dict.fromkeys(limits)),
+        deliverable=None if worst.deliverable is None else deliverable,
+        longest_run=longest.longest_run,
+        longest_run_id=longest.longest_run_id,
+        failing_since=failing.failing_since,
+        failing_id=failing.failing_id,
+    )
+
+
+def _worst_first(groups: Iterable[Group]) -> list[Group]:
+    return sorted(groups, key=lambda one: (rank(one.state), -one.waiting, one.name))
+
+
+def affected(queue: Stream, group: Group) -> Mapping[bytes, Group]:
+    """The streams in which the group has the state that it has for the whole queue."""
+    members = queue.members(group.name)
+    return {key: one for key, one in members.items() if one.state == group.state}
+
+
+def rank(state: str) -> int:
+    """Lower is worse. A state of a newer server comes first."""
+    return STATES.index(state) if state in STATES else -1
+
+
+def sums(rows: Sequence[object], names: Iterable[str]) -> dict[str, Any]:
+    return {n: round(sum(getattr(row, n) for row in rows), DIGITS) for n in names}
+
+
+def added_up(hours: Iterable[Sequence[int]]) -> Sequence[int]:
+    return list(map(sum, zip(*hours, strict=False)))
+
+
+def earliest(times: Iterable[int]) -> int:
+    """0 stands for none."""
+    return min(filter(None, times), default=0)
+
+
+def id_order(id_: bytes) -> tuple[int, int]:
+    ms, _, sequence = id_.partition(b"-")
+    return int(ms or 0), int(sequence or 0)

@@ -1,0 +1,107 @@
+"""A consumer group's details over the streams of a queue."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from felixresp.client.reply_maps import read_map
+from felixresp.client.round_trips import RoundTrips
+from felixresp.tools.queries.details import Claim, Description, Hour, Position, Worker
+from felixresp.tools.queries.queues import (
+    added_up,
+    ask_each,
+    earliest,
+    id_order,
+    rank,
+    read_rows,
+    sums,
+)
+
+_SUMS = (
+    "lag", "backlog", "in_flight", "claimed", "delayed", "owed", "dead_letters",
+    "redriven", "finished", "finished_rate", "keys", "keys_ready", "unseen", "expired",
+    "suspended",
+)  # fmt: skip
+_WORKERS_MAX, _WORKER_ROWS_MAX = 1000, 10_000  # Of one partition, and of all.
+
+
+def describe_each(
+    keys: Sequence[bytes], group: bytes
+) -> RoundTrips[Mapping[bytes, Description]]:
+    replies = yield from ask_each(keys, lambda key: ("XGROUP", "DESCRIBE", key, group))
+    return {key: read_map(Description, reply) for key, reply in replies.items()}
+
+
+def as_description(described: Mapping[bytes, Description]) -> Description:
+    """The sums. Positions and settings are those of the partition in the worst state.
+    It is paused if all are, and allows what all allow."""
+    each = list(described.values())
+    worst = min(each, key=lambda one: rank(one.state))
+    limits = [limit for one in each for limit in one.blocked_by]
+    return replace(
+        worst,
+        **sums(each, _SUMS),
+        since=earliest(one.since for one in each if one.state == worst.state),
+        blocked_by=list(dict.fromkeys(limits)),
+        paused=min(one.paused for one in each),
+        allowed=[do for do in worst.allowed if all(do in one.allowed for one in each)],
+    )
+
+
+def oldest_position(
+    keys: Sequence[bytes], group: bytes
+) -> RoundTrips[tuple[bytes, Position]]:
+    """The stream that has the oldest unfinished job, and the group's position in it."""
+    replies = yield from ask_each(keys, lambda key: ("XEXPLAIN", key, group))
+
+    def age(found: tuple[bytes, Position]) -> tuple[int, ...]:
+        entry = found[1].waits_for
+        return (0, *id_order(entry.id)) if entry else (1,)
+
+    return min(((k, read_map(Position, r)) for k, r in replies.items()), key=age)
+
+
+def list_workers(
+    keys: Sequence[bytes], group: bytes, skip: int, count: int
+) -> RoundTrips[Sequence[Worker]]:
+    """Longest-running job first. A worker of several partitions is listed once."""
+    page = "SKIP", skip, "COUNT", count
+    if len(keys) > 1:
+        page = "SKIP", 0, "COUNT", min(_WORKERS_MAX, _WORKER_ROWS_MAX // len(keys))
+    replies = yield from ask_each(
+        keys, lambda key: ("XGROUP", "WORKERS", key, group, *page)
+    )
+    rows = read_rows(Worker, replies)
+    if len(keys) == 1:
+        return rows
+    found: dict[bytes, Worker] = {}
+    for row in sorted(rows, key=lambda w: (not w.holds, w.since, -w.connected, w.name)):
+        first = found.get(row.name, replace(row, holds=0))
+        found[row.name] = replace(
+            first,
+            holds=first.holds + row.holds,
+            last_poll=max(first.last_poll, row.last_poll),
+            connected=max(first.connected, row.connected),
+        )
+    return list(found.values())[skip : skip + count]
+
+
+def list_claims(
+    keys: Sequence[bytes], group: bytes, worker: bytes, count: int
+) -> RoundTrips[Sequence[Claim]]:
+    """Earliest expiry first."""
+    replies = yield from ask_each(
+        keys, lambda key: ("XGROUP", "CLAIMS", key, group, worker, "COUNT", count)
+    )
+    return sorted(read_rows(Claim, replies), key=lambda claim: claim.until)[:count]
+
+
+def read_hour(keys: Sequence[bytes], group: bytes) -> RoundTrips[Hour]:
+    replies = yield from ask_each(keys, lambda key: ("XGROUP", "HOUR", key, group))
+    hours = [read_map(Hour, reply) for reply in replies.values()]
+    return Hour(
+        max(hour.until for hour in hours),
+        added_up(hour.added for hour in hours),
+        added_up(hour.finished for hour in hours),
+    )

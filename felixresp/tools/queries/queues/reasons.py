@@ -1,0 +1,100 @@
+"""Count failures by reason, over the partitions of a queue."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.reply_maps import read_map
+from felixresp.client.round_trips import RoundTrips
+from felixresp.tools.queries.connection import Arg
+from felixresp.tools.queries.details import REASONS_MAX, Description, EntryStory, Reason
+from felixresp.tools.queries.overview import Group, Stream
+from felixresp.tools.queries.queues import ask_each, ask_each_if_possible, read_rows
+
+_RETRIES_MAX = 10_000  # XGROUP RETRIES looks at no more entries of a stream.
+_QUEUE_RETRIES_MAX = 80_000  # A dashboard asks every few seconds.
+_HOUR_MS = 3_600_000
+_SAMPLED = 8  # A finding's reason comes from the partitions with most failures.
+_ROWS = 20  # Of each partition, where only the top reasons are shown.
+
+
+def count_letters(
+    keys: Sequence[bytes], group: bytes, *filters: Arg, by_pattern: bool = True
+) -> RoundTrips[Sequence[Reason]]:
+    """Count dead letters, by whole reason if the server knows no patterns."""
+    options = *["BYPATTERN"][:by_pattern], *filters, "COUNT", REASONS_MAX
+    try:
+        replies = yield from ask_each(
+            keys, lambda key: ("XDLQ", "REASONS", key, group, *options)
+        )
+    except ReplyError:
+        if not by_pattern:
+            raise
+        return (yield from count_letters(keys, group, *filters, by_pattern=False))
+    return read_reasons(replies)[:REASONS_MAX]
+
+
+def count_retries(keys: Sequence[bytes], group: bytes) -> RoundTrips[Sequence[Reason]]:
+    """The top reasons of the jobs that await a retry, if the user may read them."""
+    replies = yield from ask_each_if_possible(
+        keys, lambda key: ("XGROUP", "RETRIES", key, group, "COUNT", _ROWS)
+    )
+    return read_reasons(replies)
+
+
+def retry_sample(described: Mapping[bytes, Description]) -> tuple[list[bytes], int]:
+    """The streams whose retries to count, and how many jobs that covers; 0 for all."""
+    counts = {key: one.delayed + one.owed for key, one in described.items()}
+    keys, covered = [], 0
+    for key in sorted(counts, key=lambda key: -counts[key]):
+        if counts[key] and covered < _QUEUE_RETRIES_MAX:
+            keys.append(key)
+            covered += min(counts[key], _RETRIES_MAX)
+    return keys, covered if covered < sum(counts.values()) else 0
+
+
+def find_cause(queue: Stream, group: Group, now: int) -> RoundTrips[Reason]:
+    """The reason behind a group's state, if the user may read it."""
+    members, name = queue.members(group.name), group.name
+    found: Sequence[Reason] = ()
+    if group.state == "dying":
+        keys = sorted(members, key=lambda key: -members[key].dead_hour)[:_SAMPLED]
+        since = "SINCE", now - _HOUR_MS, "COUNT", _ROWS
+        replies = yield from ask_each_if_possible(
+            keys,
+            lambda key: ("XDLQ", "REASONS", key, name, "BYPATTERN", *since),
+            lambda key: ("XDLQ", "REASONS", key, name, *since),
+        )
+        found = read_reasons(replies)
+    elif group.failing_id:
+        keys = [key for key in members if members[key].failing_id == group.failing_id]
+        replies = yield from ask_each_if_possible(
+            keys[:1], lambda key: ("XEXPLAIN", key, name, group.failing_id)
+        )
+        found = [Reason(read_map(EntryStory, r).last_reason) for r in replies.values()]
+    elif group.state == "failing":
+        key = max(members, key=lambda key: members[key].delayed)
+        found = yield from count_retries([key], name)
+    return found[0] if found else Reason()
+
+
+def read_reasons(replies: Mapping[bytes, Any]) -> Sequence[Reason]:
+    """Add up the replies of a queue's streams, most frequent first."""
+    found: dict[tuple[bytes, str], Reason] = {}
+    for row in read_rows(Reason, replies):
+        name = (row.pattern, "") if row.pattern_id else (row.reason, row.cause)
+        found[name] = _plus(found[name], row) if name in found else row
+    return sorted(found.values(), key=lambda row: (-row.count, -row.last))
+
+
+def _plus(one: Reason, other: Reason) -> Reason:
+    return replace(
+        one if one.last >= other.last else other,
+        cause=one.cause if one.cause == other.cause else "",
+        count=one.count + other.count,
+        first=min(one.first, other.first),
+        varies=int(one.varies or other.varies or one.reason != other.reason),
+    )

@@ -1,0 +1,56 @@
+"""The cron schedules of all queues: the request and reply of XCRON OVERVIEW."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from felixresp.client.job_format import job_id_of
+from felixresp.client.reply_maps import read_map
+from felixresp.tools.queries.connection import Request
+from felixresp.tools.queries.text_replies import as_text
+
+
+@dataclass(frozen=True, slots=True)
+class CronRow:
+    """A row of XCRON OVERVIEW. ``next`` is 0 if the schedule has stopped."""
+
+    key: bytes = b""
+    name: bytes = b""
+    line: bytes = b""
+    tz: bytes = b""
+    next: int = 0
+    last: int = 0
+    last_id: bytes = b""
+    fields: Sequence[tuple[bytes, bytes]] = ()
+    allowed: Sequence[str] = ()
+
+    def job_id(self, entry_id: bytes) -> bytes:
+        """The own ID of the run with this entry."""
+        first = {as_text(name): as_text(value) for name, value in reversed(self.fields)}
+        return job_id_of(as_text(entry_id), first).encode(errors="surrogateescape")
+
+
+@dataclass(frozen=True, slots=True)
+class CronPage:
+    now: int = 0
+    shards_down: int = 0
+    matching: int = 0
+    stopped: int = 0
+    schedules: Sequence[CronRow] = ()
+    following: CronRow | None = None  # The first of the next page.
+
+
+def cron_request(start: tuple[bytes, bytes], count: int, text: bytes = b"") -> Request:
+    """``start`` is a key and a name. The server's limit is 999 for ``count``."""
+    return "XCRON", "OVERVIEW", "FROM", *start, "COUNT", count + 1, "TEXT", text
+
+
+def read_cron_page(reply: Any, count: int) -> CronPage:
+    """A router sends the first rows of each shard."""
+    page = read_map(CronPage, reply)
+    rows = sorted(page.schedules, key=lambda row: (row.key, row.name))
+    return replace(
+        page, schedules=rows[:count], following=next(iter(rows[count:]), None)
+    )

@@ -1,0 +1,117 @@
+"""Search all queues for a job's ID: the requests and replies of XFIND."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from felixresp.client.reply_maps import named, read_map
+from felixresp.tools.queries.connection import Request
+from felixresp.tools.queries.jobs import Job
+from felixresp.tools.queries.text_replies import as_bytes
+
+ID_BYTES = 1000  # The server's limit.
+_END = 4  # The pass after the last.
+_RANDOM_ID = re.compile(rb"[0-9a-f]{8}(-?[0-9a-f]{4}){4}[0-9a-f]{8}")
+_ENTRY_ID = re.compile(rb".*[0-9]{13}-[0-9]+")
+_STATUS = re.compile(rb'\{\s*"status"\s*:\s*"([A-Z]{1,20})"')
+# With these, and with Celery's equivalents, the job has left its stream.
+_FINAL = "SUCCESSFUL", "CANCELLED", "SUCCESS", "REVOKED"
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    key: bytes = b""
+    group: bytes | None = None
+    job: Job = field(default_factory=Job)
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    key: bytes = b""  # Of the stream; empty for Celery's result.
+    result_key: bytes = b""
+    value: bytes = b""  # The start of the record.
+    size: int = 0
+
+    @property
+    def status(self) -> str:
+        found = _STATUS.match(self.value)
+        return found[1].decode() if found else ""
+
+    def content(self) -> tuple[str, bytes]:
+        """The error as text, the return value as JSON, or else the whole record."""
+        try:
+            record = json.loads(self.value)
+            if isinstance(error := record.get("error") or record.get("traceback"), str):
+                return "error", as_bytes(error)
+            value = record["return_value" if self.key else "result"]
+            return "return value", as_bytes(json.dumps(value, ensure_ascii=False))
+        except (AttributeError, KeyError, RecursionError, ValueError):
+            return "record", self.value
+
+
+@dataclass(frozen=True, slots=True)
+class _Reply:
+    now: int = 0
+    shards_down: int = 0
+    cursor: str = "0"
+    jobs: Sequence[Found] = ()
+    results: Sequence[Result] = ()
+
+
+class JobSearch:
+    """Send ``request()`` and pass its reply to ``take()``, until ``is_done``."""
+
+    def __init__(
+        self, id_: bytes, count: int, cursor: str = "", key: bytes | None = None
+    ) -> None:
+        """It stops after about ``count`` finds. ``key`` keeps those of one stream."""
+        self.now = self.shards_down = 0
+        self._id, self._count, self._cursor, self._key = id_, count, cursor or "0", key
+        self._pass = 0
+        self._jobs: dict[object, Found] = {}
+        self._results: dict[bytes, Result] = {}
+
+    @property
+    def jobs(self) -> list[Found]:
+        return list(self._jobs.values())
+
+    @property
+    def results(self) -> list[Result]:
+        return list(self._results.values())
+
+    @property
+    def cursor(self) -> str:
+        """Where another search can go on; empty if there is nothing more to find."""
+        is_over = self._pass == _END and self._cursor == "0"
+        return "" if is_over or self._is_answered() else self._cursor
+
+    @property
+    def is_done(self) -> bool:
+        is_full = len(self._jobs) + len(self._results) >= self._count
+        return is_full or self._pass == _END or not self.cursor
+
+    def request(self) -> Request:
+        return "XFIND", self._id, self._cursor
+
+    def take(self, reply: Any) -> None:
+        found = read_map(_Reply, reply)
+        self.now, self.shards_down = found.now, found.shards_down
+        self._cursor, self._pass = found.cursor, named(reply)["pass"]
+        for one in found.jobs:
+            if self._key in (None, one.key):
+                self._jobs[one.key, one.group, one.job.id] = one
+        for result in found.results:
+            if self._key in (None, result.key):
+                self._results[result.result_key] = result
+
+    def _is_answered(self) -> bool:
+        """A random ID belongs to one job. The first pass finds all of an entry ID."""
+        if _RANDOM_ID.fullmatch(self._id):
+            return bool(self._jobs) or any(r.status in _FINAL for r in self.results)
+        is_looked_up = self._pass and not self.shards_down
+        has_any = self._jobs or self._results
+        return bool(is_looked_up and has_any and _ENTRY_ID.fullmatch(self._id))

@@ -1,0 +1,158 @@
+"""Read a task job's steps, progress and children, for both tools.
+
+It reads no step's result, and only a few of a join's children: either can be large.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+
+from felixresp.client.cancelling import Place
+from felixresp.client.errors import ReplyError
+from felixresp.client.reply_maps import read_map
+from felixresp.client.round_trips import RoundTrips, ask, fields_of, raise_first_error
+from felixresp.client.step_format import (
+    SENT_BATCH,
+    Parent,
+    children,
+    join_key,
+    steps_key,
+)
+from felixresp.tools.queries.jobs import Fields, Job, task_job_id
+from felixresp.tools.queries.text_replies import as_bytes, as_text
+
+GROUP = b"workers"  # Of every queue of tasks.
+STEPS_MAX, CHILDREN_MAX = 100, 50
+_SCANS_MAX = 20  # Calls of one scan.
+_BATCHES_MAX = 2000  # Only the children in these are shown.
+_STREAMS_MAX = 100
+_SHOWN = 1000  # Characters of the progress.
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    name: bytes
+    kind: str
+    at: int  # When it was first reached.
+    count: int  # Of its children.
+    has_ended: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Child:
+    position: int
+    stream: bytes
+    job: Job  # With only an ID and a state if its entry is gone.
+
+
+@dataclass(frozen=True, slots=True)
+class Join:
+    step: bytes
+    count: int
+    has_failed: bool  # The job is a dead letter because of these children.
+    ended: int  # After a failure, only those that succeeded.
+    children: Sequence[Child]  # The dead ones, then those that have not ended.
+
+
+@dataclass(slots=True)
+class Steps:
+    job_id: bytes = b""
+    parent: Parent | None = None
+    progress: bytes = b""  # The start of its JSON.
+    count: int = 0
+    latest: Sequence[Step] = field(default_factory=list)
+    join: Join | None = None  # The one that has not ended.
+    error: str = ""  # Why the rest is missing.
+
+
+def read_steps(key: bytes, entry_id: bytes, fields: Fields) -> RoundTrips[Steps]:
+    """An error reply, as to a user without the permission, ends up in ``error``."""
+    stream, job_id = as_text(key), task_job_id(entry_id, fields)
+    if not job_id:
+        return Steps()
+    parent = Parent.read(as_text(Job(fields=fields).field(b"parent")))
+    steps = Steps(as_bytes(job_id), parent)
+    try:
+        yield from _read(steps, stream, job_id)
+    except ReplyError as error:
+        steps.error = str(error)
+    except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
+        steps.error = "they are not in felixresp's format"
+    return steps
+
+
+def _read(steps: Steps, stream: str, job_id: str) -> RoundTrips[None]:
+    key, cursor, began = steps_key(stream, job_id), "0", []
+    for _ in range(_SCANS_MAX):
+        ((cursor, flat),) = yield from ask(
+            ("HSCAN", key, cursor, "MATCH", "began:*", "COUNT", 5000)
+        )
+        for name, text in fields_of(flat).items():
+            one = json.loads(text)
+            at, count = int(one["at"]), int(one.get("count", 0))
+            began.append((at, name.removeprefix("began:"), str(one["kind"]), count))
+        if cursor == "0":
+            break
+    latest = sorted(began)[-STEPS_MAX:]
+    progress, *ends = yield from ask(
+        ("HGET", key, "progress"),
+        *(("HEXISTS", key, f"step:{one[1]}") for one in latest),
+    )
+    text = json.dumps(json.loads(progress), ensure_ascii=False) if progress else ""
+    steps.progress = as_bytes(text[:_SHOWN] + "…" * (len(text) > _SHOWN))
+    steps.count = len(began)
+    steps.latest = [
+        Step(as_bytes(name), kind, at, count, bool(has_ended))
+        for (at, name, kind, count), has_ended in zip(latest, ends, strict=True)
+    ]
+    if joins := [one for one in steps.latest if one.count and not one.has_ended]:
+        steps.join = yield from _read_join(stream, job_id, joins[-1])
+
+
+def _read_join(stream: str, job_id: str, step: Step) -> RoundTrips[Join]:
+    name = as_text(step.name)
+    outcomes = join_key(stream, job_id, name)
+    starts = range(0, step.count, SENT_BATCH)[:_BATCHES_MAX]
+    batches = [f"sent:{name}:{at}" for at in starts]
+    keys, (has_failed, *sent) = yield from ask(
+        ("HKEYS", outcomes),
+        ("HMGET", steps_key(stream, job_id), f"failed:{name}", *batches),
+    )
+    known = children(dict(zip(batches, sent, strict=True)), name)
+    positions = {(queue, entry_id): at for at, queue, entry_id in known}
+    dead = sorted(
+        (yield from _dead_among(positions, job_id)), key=positions.__getitem__
+    )
+    ended = set(map(int, keys)) - {positions[one] for one in dead if has_failed}
+    others = (place for place, at in positions.items() if at not in ended)
+    places = list(dict.fromkeys([*dead, *islice(others, CHILDREN_MAX)]))[:CHILDREN_MAX]
+    rows = yield [("XJOB", "GET", queue, GROUP, id_) for queue, id_ in places]
+    raise_first_error(rows, ignored=("NOGROUP",))
+    ends = yield from ask(*(("HEXISTS", outcomes, positions[one]) for one in places))
+    shown = []
+    for place, row, has_ended in zip(places, rows, ends, strict=True):
+        job = Job(as_bytes(place[1]), "finished" if has_ended else "deleted")
+        job = read_map(Job, as_bytes(row)) if isinstance(row, list) else job
+        shown.append(Child(positions[place], as_bytes(place[0]), job))
+    return Join(step.name, step.count, bool(has_failed), len(ended), shown)
+
+
+def _dead_among(positions: dict[Place, int], job_id: str) -> RoundTrips[list[Place]]:
+    """Search the dead letters for the parent's ID. The outcomes would tell too, but
+    only together with all return values."""
+    streams = dict.fromkeys(stream for stream, _ in positions)
+    options, found = ("COUNT", CHILDREN_MAX, "TEXT", job_id), list[Place]()
+    for stream in islice(streams, _STREAMS_MAX):
+        cursor = "0"
+        for _ in range(_SCANS_MAX):
+            (reply,) = yield [("XDLQ", "SCAN", stream, GROUP, cursor, *options)]
+            raise_first_error([reply], ignored=("NOGROUP",))
+            cursor, _, letters = reply if isinstance(reply, list) else ("0", 0, ())
+            places = [(stream, fields_of(letter)["id"]) for letter in letters]
+            found += filter(positions.__contains__, places)
+            if cursor == "0" or len(found) >= CHILDREN_MAX:
+                break
+    return found

@@ -1,0 +1,183 @@
+"""Sign-in, sign-out and HTTP Basic authentication against the server's ACL users."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from math import ceil
+from urllib.parse import urlencode, urlsplit
+
+from aiohttp import web
+
+from felixresp.clock import SystemClock
+from felixresp.tools.display.formatting import age
+from felixresp.tools.web.access.public_url import PublicURL
+from felixresp.tools.web.access.rate_limit import LoginRateLimiter
+from felixresp.tools.web.access.sessions import AGE_S, Session, Sessions
+from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
+from felixresp.tools.web.responses import Responses
+from felixresp.tools.web.visit import Message, Page, read_values
+
+_WRONG_PASSWORD = "Wrong user name or password."
+
+
+class Login:
+    def __init__(
+        self, sessions: Sessions, address: PublicURL, responses: Responses, user: str
+    ) -> None:
+        """``user`` is the name that the sign-in form starts with."""
+        self._sessions = sessions
+        self._address = address
+        self._responses = responses
+        self._user = user
+        self._rate_limiter = LoginRateLimiter()
+        self._clock = SystemClock()
+
+    def session(self, request: web.Request) -> Session:
+        return self._sessions.find(request.cookies.get(_cookie_name(request), ""))
+
+    async def require_sign_in(self, request: web.Request) -> web.Response:
+        """End the session and redirect to the sign-in form: the server requires a
+        password, or no longer accepts the session's."""
+        self.session(request).cache.clear()
+        await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
+        if request.headers.get("Sec-Fetch-Site") == "cross-site":
+            # The SameSite cookie is not sent on a link from another site, but it is
+            # when the page reloads itself.
+            session = self.session(request)
+            message = Message(200, "One moment", reload_s=0)
+            return self._responses.show_message(request, session, message)
+        next_url = request.raw_path if request.method == "GET" else ""
+        location = f"{self._address.root}/sign-in?{urlencode({'next': next_url})}"
+        return web.Response(status=303, headers={"Location": location})
+
+    async def show_form(self, request: web.Request) -> web.Response:
+        return self._form(request, request.query.get("next", ""))
+
+    async def sign_in(self, request: web.Request) -> web.Response:
+        form = await read_form(request)
+        user, password, next_url = (
+            form.get(name, [""])[-1] for name in ("user", "password", "next")
+        )
+        if not user:  # An empty name would connect unauthenticated.
+            return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
+        source = self._client_address(request)
+        if wait_s := ceil(self._rate_limiter.wait_s(source)):
+            error = f"Too many wrong passwords. Try again in {age(wait_s * 1000)}."
+            return self._form(request, next_url, user, error, 429)
+        refund = self._rate_limiter.begin(source)
+        try:
+            secret = await self._sessions.start(user, password)
+        except SignedOut:
+            return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
+        except Unreachable:
+            refund()
+            return self._form(
+                request, next_url, user, "The server is unreachable.", 503
+            )
+        refund()
+        await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
+        return self._redirect_with_cookie(request, secret, self._local_url(next_url))
+
+    async def sign_out(self, request: web.Request) -> web.Response:
+        await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
+        return self._redirect_with_cookie(request, "", f"{self._address.root}/sign-in")
+
+    @asynccontextmanager
+    async def basic_auth(self, request: web.Request) -> AsyncIterator[Backend]:
+        """Authenticate one request with HTTP Basic. Raises SignedOut or Unreachable."""
+        header, source = (
+            request.headers.get("Authorization"),
+            self._client_address(request),
+        )
+        if header is None:
+            self._sessions.visitor.server.expire_connections()
+            yield self._sessions.visitor.server
+            return
+        if self._rate_limiter.wait_s(source):
+            raise SignedOut
+        server = self._sessions.connect(*_basic(header))
+        try:
+            refund = self._rate_limiter.begin(source)
+            try:
+                await server.authenticate()
+            except Unreachable:
+                refund()
+                raise
+            refund()
+            yield server
+        finally:
+            await server.close()
+
+    def _client_address(self, request: web.Request) -> str:
+        """Return the client's address; behind a proxy, the last in X-Forwarded-For."""
+        forwarded = request.headers.get("X-Forwarded-For", "")
+        if self._address.host and forwarded:
+            return forwarded.rpartition(",")[2].strip()
+        return request.remote or ""
+
+    def _redirect_with_cookie(
+        self, request: web.Request, secret: str, location: str
+    ) -> web.Response:
+        response = web.Response(status=303, headers={"Location": location})
+        response.set_cookie(
+            _cookie_name(request),
+            secret,
+            max_age=AGE_S if secret else 0,
+            path=f"{self._address.root}/",
+            secure=self._address.is_secure,
+            httponly=True,
+            samesite="Strict",
+        )
+        return response
+
+    def _local_url(self, next_url: str) -> str:
+        """Return the URL if it is a dashboard page, else the home page, to prevent open
+        redirects."""
+        home = f"{self._address.root}/"
+        try:
+            has_host = bool(urlsplit(next_url).netloc)
+        except ValueError:
+            return home
+        is_ours = not has_host and next_url.startswith(home) and next_url.isprintable()
+        return next_url if is_ours and "\\" not in next_url else home
+
+    def _form(
+        self,
+        request: web.Request,
+        next_url: str,
+        user: str = "",
+        error: str = "",
+        status: int = 200,
+    ) -> web.Response:
+        context = {"next_url": next_url, "name": user or self._user, "error": error}
+        page = Page("sign_in.html", context, self._clock.wall_ms(), status)
+        return self._responses.show(request, self.session(request), page)
+
+
+async def read_form(request: web.Request) -> Mapping[str, Sequence[str]]:
+    """Parse a URL-encoded form, which is ASCII."""
+    try:
+        return read_values((await request.read()).decode("ascii"))
+    except ValueError:
+        raise web.HTTPBadRequest from None
+
+
+def _basic(header: str) -> tuple[str, str]:
+    """Parse a Basic header into user and password. Raises SignedOut."""
+    kind, _, text = header.partition(" ")
+    try:
+        user, colon, password = b64decode(text).decode().partition(":")
+    except ValueError:
+        raise SignedOut from None
+    if kind.lower() != "basic" or not colon or not user:
+        raise SignedOut
+    return user, password
+
+
+def _cookie_name(request: web.Request) -> str:
+    """Return the cookie's name. It includes the port, because browsers share cookies
+    between the ports of a host."""
+    socket = request.transport and request.transport.get_extra_info("sockname")
+    return f"felixresp-{socket[1]}" if socket else "felixresp"

@@ -1,0 +1,184 @@
+"""The dashboard's routes, security headers, and Host and CSRF checks."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from secrets import compare_digest
+from urllib.parse import urlsplit
+
+from aiohttp import web
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.url import ServerUrl
+from felixresp.tools.web.access.login import Login, read_form
+from felixresp.tools.web.access.public_url import PublicURL
+from felixresp.tools.web.access.sessions import Sessions
+from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
+from felixresp.tools.web.metrics_endpoint import MetricsEndpoint
+from felixresp.tools.web.pages import bulk
+from felixresp.tools.web.pages.change import change
+from felixresp.tools.web.pages.confirm import question
+from felixresp.tools.web.pages.cron import cron, run_now, run_question
+from felixresp.tools.web.pages.enqueue import enqueue, enqueue_form
+from felixresp.tools.web.pages.entry import entry
+from felixresp.tools.web.pages.job_change import change_job, job_question
+from felixresp.tools.web.pages.jobs import jobs
+from felixresp.tools.web.pages.letters import letters
+from felixresp.tools.web.pages.list_queue import list_queue
+from felixresp.tools.web.pages.overview import overview
+from felixresp.tools.web.pages.queue import queue
+from felixresp.tools.web.pages.search import search
+from felixresp.tools.web.pages.tasks import tasks
+from felixresp.tools.web.pages.workers import workers
+from felixresp.tools.web.rendering import HERE
+from felixresp.tools.web.responses import Responses
+from felixresp.tools.web.visit import Message, Page, Redirect, Visit, read_values
+
+_HEADERS = {
+    "Cache-Control": "no-store",
+    "Content-Security-Policy": (
+        "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self';"
+        " connect-src 'self'; form-action 'self'; base-uri 'none';"
+        " frame-ancestors 'none'"
+    ),
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Referrer-Policy": "same-origin",  # With no-referrer, forms would send no Origin.
+    "Server": "felixresp",
+    "X-Content-Type-Options": "nosniff",
+}
+_FORM_BYTES = 64 * 1024
+_NO_PASSWORD = "leave the password out of the URL: people sign in on the page"
+_UNCHANGED = "Nothing was changed"
+
+_PageBuilder = Callable[[Visit], Awaitable[Page | Message | Redirect]]
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+_PAGES: Mapping[str, _PageBuilder] = {
+    "": overview,
+    "search": search,
+    "workers": workers,
+    "cron": cron,
+    "cron-run": run_question,
+    "queue": queue,
+    "tasks": tasks,
+    "list": list_queue,
+    "dead": letters,
+    "entry": entry,
+    "ask": question,
+    "jobs": jobs,
+    "job": job_question,
+    "bulk": bulk.show,
+    "enqueue": enqueue_form,
+}
+_CHANGES: Mapping[str, _PageBuilder] = {
+    "cron-run": run_now,
+    "do": change,
+    "job": change_job,
+    "select": bulk.select,
+    "bulk": bulk.answer,
+    "enqueue": enqueue,
+}
+
+
+class Application:
+    def __init__(self, url: str, address: PublicURL, metrics_match: str = "") -> None:
+        """A user name in ``url`` prefills the sign-in form. Raises ValueError for an
+        invalid server URL."""
+        server = ServerUrl.parse(url)
+        if server.password:
+            raise ValueError(_NO_PASSWORD)
+        self._address = address
+        self._sessions = Sessions(lambda user, password: Backend(url, user, password))
+        self._responses = Responses(
+            address.root, server.path or urlsplit(server.name).netloc
+        )
+        name = server.user or "default"
+        self._login = Login(self._sessions, address, self._responses, name)
+        self._metrics = MetricsEndpoint(self._login, metrics_match)
+
+    def build(self) -> web.Application:
+        app = web.Application(middlewares=[self._guard], client_max_size=_FORM_BYTES)
+        root = self._address.root
+        for route, page in _PAGES.items():
+            app.router.add_get(f"{root}/{route}", self._page_handler(page))
+        for route, apply in _CHANGES.items():
+            app.router.add_post(f"{root}/{route}", partial(self._change, apply))
+        app.router.add_get(f"{root}/metrics", self._metrics.metrics)
+        app.router.add_get(f"{root}/sign-in", self._login.show_form)
+        app.router.add_post(f"{root}/sign-in", self._login.sign_in)
+        app.router.add_post(f"{root}/sign-out", self._login.sign_out)
+        app.router.add_static(f"{root}/static", HERE / "static")
+        app.on_response_prepare.append(_add_headers)
+        app.on_cleanup.append(self._close)
+        return app
+
+    @web.middleware
+    async def _guard(
+        self, request: web.Request, handler: _Handler
+    ) -> web.StreamResponse:
+        host, origin = request.host, request.headers.get("Origin", "")
+        if not self._address.is_ours(host):
+            text = "If this is the dashboard's address, start felixresp web with"
+            code = f"--public-url http://{host}"
+            return self._message(request, 403, "Unknown host name", text, code)
+        if request.method == "POST" and not self._address.is_from_here(origin, host):
+            return self._message(
+                request, 403, _UNCHANGED, "The form came from another site."
+            )
+        try:
+            return await handler(request)
+        except web.HTTPClientError as error:
+            return self._message(request, error.status, error.reason)
+
+    def _page_handler(self, build_page: _PageBuilder) -> _Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
+            session = self._login.session(request)
+            session.server.expire_connections()
+            try:
+                query = read_values(request.raw_path.partition("?")[2])
+                result = await build_page(Visit(session, query))
+            except SignedOut:
+                return await self._login.require_sign_in(request)
+            except (Unreachable, ReplyError, ValueError) as error:
+                return self._responses.failed(request, session, error)
+            return self._responses.respond(request, session, result)
+
+        return handle
+
+    async def _change(
+        self, apply: _PageBuilder, request: web.Request
+    ) -> web.StreamResponse:
+        session = self._login.session(request)
+        session.server.expire_connections()
+        try:
+            visit = Visit(session, await read_form(request))
+            if not compare_digest(visit.text("token").encode(), session.token.encode()):
+                text = "Your session has changed. Go back and reload the page."
+                return self._message(request, 403, _UNCHANGED, text)
+            return self._responses.respond(request, session, await apply(visit))
+        except SignedOut:
+            return await self._login.require_sign_in(request)
+        except (Unreachable, ReplyError, ValueError) as error:
+            return self._responses.failed(request, session, error)
+
+    def _message(
+        self,
+        request: web.Request,
+        status: int,
+        title: str,
+        text: str = "",
+        code: str = "",
+    ) -> web.Response:
+        session = self._login.session(request)
+        message = Message(status, title, text, code)
+        return self._responses.show_message(request, session, message)
+
+    async def _close(self, _: web.Application) -> None:
+        await self._sessions.close()
+
+
+async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
+    response.headers.update(_HEADERS)
+    if isinstance(response, web.FileResponse):  # Static files hold no user data.
+        response.headers["Cache-Control"] = "no-cache"

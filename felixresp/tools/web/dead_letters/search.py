@@ -1,0 +1,67 @@
+"""Incremental scan of a group's dead letters, newest first."""
+
+from __future__ import annotations
+
+from asyncio import Lock
+from dataclasses import replace
+
+from felixresp.clock import seconds
+from felixresp.engine.groups.dlq.reasons import summary_of
+from felixresp.tools.display.escaping import whole_characters
+from felixresp.tools.queries.details import Letter
+from felixresp.tools.queries.queues.letters import LetterScan, cursor_after
+from felixresp.tools.web.dead_letters.letter_filter import LetterFilter
+from felixresp.tools.web.target import Target
+from felixresp.tools.web.visit import Visit
+
+ROWS = 20
+_TURN_S = 0.2  # Scan time per request; then the page shows the progress.
+_FIELDS, _NAME_BYTES, _VALUE_BYTES = 8, 100, 200
+
+
+class Search:
+    """Collects one page of dead letters. With ``all_``, it scans on to the end to count
+    the matches."""
+
+    def __init__(
+        self, target: Target, filters: LetterFilter, start: bytes, *, all_: bool
+    ) -> None:
+        self.filters = filters
+        self.letters: list[Letter] = []
+        self.next = b""  # The next page's cursor, if there is one.
+        self.is_done = False
+        self.scan = LetterScan(
+            target.keys, target.group, filters.arguments(), start, _brief
+        )
+        self._all = all_
+        self._lock = Lock()
+
+    async def advance(self, visit: Visit, began_s: float) -> None:
+        """Scan until done, or until the request that started at ``began_s`` has used
+        its time."""
+        async with self._lock:  # Two requests may share this search.
+            while not self.is_done:
+                await self._step(visit)
+                if seconds() > began_s + _TURN_S:
+                    return
+
+    async def _step(self, visit: Visit) -> None:
+        count = ROWS - len(self.letters) or ROWS * 50
+        found = [*self.letters, *await visit.session.server.run(self.scan.step(count))]
+        self.letters = found[:ROWS]
+        if len(found) > ROWS or (len(found) == ROWS and not self.scan.is_done):
+            self.next = cursor_after(self.letters[-1])
+        is_full = len(self.letters) == ROWS and not self._all
+        self.is_done = self.scan.is_done or is_full
+
+
+def _brief(letter: Letter) -> Letter:
+    """Trim the reason and the fields to what one table row shows: pages are cached."""
+    letter = replace(letter, reason=summary_of(letter.reason))
+    if letter.fields is None:
+        return letter
+    fields = [
+        (whole_characters(name[:_NAME_BYTES]), whole_characters(value[:_VALUE_BYTES]))
+        for name, value in letter.fields[:_FIELDS]
+    ]
+    return replace(letter, fields=fields)

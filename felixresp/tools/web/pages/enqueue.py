@@ -1,0 +1,88 @@
+"""Enqueue a job: the form, the confirmation, and the change."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import chain
+from secrets import token_urlsafe
+
+from felixresp.client.errors import ReplyError
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.jobs import content
+from felixresp.tools.queries.jobs import new_fields, stream_for
+from felixresp.tools.web.backend import Unreachable
+from felixresp.tools.web.pages.change import NO_REPLY, refusal
+from felixresp.tools.web.pages.jobs import Queue, find_queue
+from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
+
+_INPUTS = "task", "args", "kwargs", "fields"
+# The confirmation holds the job in hidden fields, and must fit into a request again.
+_BYTES_MAX, _FIELDS_MAX = 16 * 1024, 50
+_NOTHING = "Nothing was enqueued."
+
+
+async def enqueue_form(visit: Visit) -> Page | Message:
+    queue = await find_queue(visit)
+    if "enqueue" not in queue.allowed:
+        text = f"User {visit.session.user or 'default'} needs +xjob|add and +xadd."
+        return Message(403, "Read-only access", text)
+    return _form(queue, dict.fromkeys(_INPUTS, ""))
+
+
+async def enqueue(visit: Visit) -> Page | Redirect:
+    """Ask about the form's job, or enqueue the job of a confirmation."""
+    queue = await find_queue(visit)
+    if visit.text("once"):
+        return await _add(visit, queue)
+    typed = {name: visit.values.get(name, ("",))[-1].strip() for name in _INPUTS}
+    task, args, kwargs, lines = (text.encode() for text in typed.values())
+    pairs = [line for line in lines.splitlines() if line]
+    if len(task + args + kwargs + lines) > _BYTES_MAX or len(pairs) > _FIELDS_MAX:
+        return _form(queue, typed, "the job is too large: use felixresp jobs enqueue")
+    try:
+        fields = new_fields(task, args, kwargs, pairs, queue.now)
+        key = stream_for(queue.key, queue.keys, fields)
+    except ValueError as error:
+        return _form(queue, typed, str(error))
+    words = (("word", word) for word in chain.from_iterable(fields))
+    context = {
+        "queue": queue,
+        "whole": queue.key,
+        "title": "Enqueue this job?",
+        "rows": [
+            ("Job", content(fields)),
+            *([("Partition", printable(key))] if key != queue.key else []),
+            *((printable(name), printable(value)) for name, value in fields),
+        ],
+        "action": "enqueue",
+        "hidden": [("once", token_urlsafe(12)), ("stream", key), *words],
+        "button": "Enqueue the job",
+        "is_destructive": False,
+        "state": None,
+    }
+    return Page("jobs/question.html", context, queue.now)
+
+
+def _form(queue: Queue, typed: Mapping[str, str], mistake: str = "") -> Page:
+    context = {"queue": queue, "typed": typed, "mistake": mistake}
+    return Page("jobs/enqueue.html", context, queue.now, 400 if mistake else 200)
+
+
+async def _add(visit: Visit, queue: Queue) -> Redirect:
+    session, once = visit.session, f"enqueue {visit.text('once')}"
+    key = visit.name("stream") or queue.key
+    if key not in queue.keys:
+        raise ValueError(key)
+    if once in session.cache:  # A double click, or the browser's back button.
+        return Redirect("jobs", queue.values, Flash("This job was already sent."))
+    session.cache.keep(once, None)
+    try:
+        id_ = await visit.ask("XJOB", "ADD", key, *visit.names("word"))
+    except ReplyError as error:
+        session.cache.pop(once, None)
+        note = refusal(_NOTHING, session.user, error)
+    except Unreachable:
+        note = NO_REPLY
+    else:
+        note = Flash(f"Enqueued {printable(id_)}." if id_ else _NOTHING)
+    return Redirect("jobs", queue.values, note)

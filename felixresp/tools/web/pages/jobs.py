@@ -1,0 +1,204 @@
+"""A queue's jobs in one state, or a search of all of them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.reply_maps import read_map
+from felixresp.clock import seconds
+from felixresp.tools.display.bulk import TOO_OLD, filter_rows, is_too_old
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.queries.bulk import action
+from felixresp.tools.queries.bulk.listing import QueueScan
+from felixresp.tools.queries.bulk.survey import Group, Summary
+from felixresp.tools.queries.details import Description
+from felixresp.tools.queries.jobs import APPLIES, EVERYWHERE, Filter, Job, with_group
+from felixresp.tools.queries.queues import read_streams, stream_requests
+from felixresp.tools.web.links import Value
+from felixresp.tools.web.visit import Message, Page, Visit
+
+ROWS = 50
+SEARCH_S = 2.0  # Then the page shows what it has, and offers to search on.
+COUNT_S = 1.0  # The same for the counts by task and reason.
+_GROUPS_SHOWN = 30
+
+
+@dataclass(frozen=True, slots=True)
+class Queue:
+    key: bytes  # Its name.
+    keys: Sequence[bytes]  # Of its streams.
+    name: bytes | None  # Of the group; None for a stream without groups.
+    counts: Mapping[str, int]  # Of the jobs in each state.
+    allowed: Sequence[str]
+    now: int
+
+    @property
+    def group(self) -> bytes:
+        return self.name or b""
+
+    @property
+    def values(self) -> Mapping[str, bytes | None]:
+        """The query values that name the queue."""
+        return {"key": self.key, "group": self.name}
+
+
+async def find_queue(visit: Visit) -> Queue:
+    """Raises ReplyError if the queue is missing."""
+    key = visit.name("key")
+    replies = [await visit.ask(*request) for request in stream_requests(key)]
+    found, now = read_streams(key, replies)
+    if not found:
+        msg = "No such key"
+        raise ReplyError(msg)
+    name = next((group.name for stream in found for group in stream.groups), None)
+    if name is not None and "group" in visit.values:
+        name = visit.name("group")
+    streams = with_group(found, name or b"")
+    counts, allowed = Counter({"waiting": 0, "scheduled": 0}), list[str]()
+    for stream in streams:
+        counts["scheduled"] += stream.scheduled
+        if name is None or not stream.groups:
+            counts["waiting"] += stream.length
+            continue
+        reply = await visit.ask("XGROUP", "DESCRIBE", stream.key, name)
+        group = read_map(Description, reply)
+        counts.update(waiting=group.lag, running=group.claimed, retrying=group.delayed)
+        if group.suspended:  # Most queues never have any.
+            counts["suspended"] += group.suspended
+        allowed += *group.allowed_on_jobs, *group.allowed_on_many_jobs
+    if name is None:  # The server tells the permissions only for a group.
+        allowed = [*APPLIES, "enqueue", "runmany", "cancelmany"]
+    return Queue(key, [stream.key for stream in streams], name, counts, allowed, now)
+
+
+async def find_job(visit: Visit, queue: Queue) -> Job | Message | None:
+    """The job that the request names, in whichever of the queue's streams."""
+    jobs = []
+    for key in queue.keys:
+        if row := await visit.ask("XJOB", "GET", key, queue.group, visit.name("id")):
+            jobs.append(replace(read_map(Job, row), key=key))
+    if len(jobs) > 1 and jobs[0].key != queue.key:
+        text = "Name one of them in place of the queue:"
+        keys = ", ".join(printable(job.key) for job in jobs)
+        return Message(409, "Several partitions have a job with this ID", text, keys)
+    return jobs[0] if jobs else None
+
+
+def read_filter(visit: Visit) -> Filter:
+    task, pattern = (
+        visit.name(field) if field in visit.values else None
+        for field in ("task", "pattern")
+    )
+    return Filter(visit.text("q").strip().encode(), task, pattern)
+
+
+def filter_values(filter_: Filter) -> Mapping[str, Value | None]:
+    return {
+        "q": filter_.text.decode(),
+        "task": filter_.task,
+        "pattern": filter_.pattern,
+    }
+
+
+async def jobs(visit: Visit) -> Page | Message:
+    queue, filter_ = await find_queue(visit), read_filter(visit)
+    state = visit.text("state") or ("" if filter_.pattern is None else "retrying")
+    is_chosen = state in queue.counts
+    if not is_chosen:
+        busy = (name for name, count in queue.counts.items() if count)
+        state = "" if filter_ else next(busy, "waiting")
+    summary = await _summary(visit, queue, state, Filter(filter_.text))
+    is_counting = bool(summary and not summary.is_done and visit.text("count"))
+    states = (state,) if state else EVERYWHERE
+    scan = QueueScan(
+        queue.keys, queue.group, states, filter_, ROWS, visit.text("cursor")
+    )
+    until_s = seconds() + SEARCH_S
+    try:
+        while not (scan.is_done or is_counting):
+            scan.take(await visit.ask(*scan.request()))
+            if seconds() >= until_s:
+                break
+    except ReplyError as error:
+        if not is_too_old(error):
+            raise
+        return Message(502, "The filter is not supported", f"{TOO_OLD.capitalize()}.")
+    context = {
+        "queue": queue,
+        "state": state,
+        "is_chosen": is_chosen,
+        "filter": filter_,
+        "filter_values": filter_values(filter_),
+        "filter_rows": filter_rows(replace(filter_, text=b"")),
+        "jobs": scan.jobs,
+        "cursor": scan.cursor,
+        "is_first": not visit.text("cursor"),
+        "is_full": len(scan.jobs) >= ROWS,
+        "applies": APPLIES,
+        "summary": summary and _shown(summary, filter_),
+        "is_counting": is_counting,
+        "changes": [
+            do
+            for do, name in action.CHANGES.items()
+            if summary and name in queue.allowed
+        ],
+        "running": [
+            id_ for id_, one in visit.session.actions.items() if one.is_running
+        ],
+    }
+    if is_counting:
+        return Page("jobs/jobs.html", context, queue.now, refresh_s=0.1, reload_s=0)
+    return Page("jobs/jobs.html", context, queue.now)
+
+
+async def _summary(
+    visit: Visit, queue: Queue, state: str, filter_: Filter
+) -> Summary | None:
+    """Count for a while. With the parameter ``count``, go on from the last time."""
+    if state not in action.STATES:
+        return None
+    name = f"summary {queue.values} {state} {filter_}"
+    summary = visit.session.cache.pop(name, None)  # No other request may advance it.
+    if not (isinstance(summary, Summary) and visit.text("count")):
+        summary = Summary(queue.keys, queue.group, state, filter_)
+    until_s = seconds() + COUNT_S
+    try:
+        while not summary.is_done:
+            summary.take(await visit.ask(*summary.request()))
+            if seconds() >= until_s and not summary.is_done:
+                visit.session.cache.keep(name, summary)
+                break
+    except ReplyError as error:
+        if not is_too_old(error):
+            raise
+        return None
+    return summary
+
+
+def _shown(summary: Summary, filter_: Filter) -> Mapping[str, object]:
+    """The largest groups by task, and how many jobs match if that is known."""
+    groups, totals = summary.groups, Counter[bytes]()
+    for one in groups:
+        totals[one.task] += one.count
+    tasks: dict[bytes, list[Group]] = {}
+    for one in groups[:_GROUPS_SHOWN]:
+        tasks.setdefault(one.task, []).append(one)
+    matching = sum(
+        one.count
+        for one in groups
+        if filter_.task in (None, one.task)
+        and filter_.pattern in (None, one.pattern, one.pattern_id.encode())
+    )
+    is_whole = summary.is_done and totals.total() == summary.count
+    return {
+        "count": summary.count,
+        "is_done": summary.is_done,
+        "tasks": [
+            (task, n, tasks[task]) for task, n in totals.most_common() if task in tasks
+        ],
+        "others": summary.count - sum(one.count for one in groups[:_GROUPS_SHOWN]),
+        "matching": matching if is_whole else None,
+    }

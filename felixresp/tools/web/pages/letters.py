@@ -1,0 +1,127 @@
+"""The dead-letter page: counts by reason, filters, and the list."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from felixresp.clock import seconds
+from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
+from felixresp.tools.queries.queues import ask_each, read_rows
+from felixresp.tools.queries.queues.letters import START, reads_entries
+from felixresp.tools.queries.queues.reasons import count_letters
+from felixresp.tools.web.dead_letters.letter_filter import AGES, CAUSES, LetterFilter
+from felixresp.tools.web.dead_letters.search import ROWS, Search
+from felixresp.tools.web.target import Target
+from felixresp.tools.web.visit import Page, Visit
+
+_REASONS_SHOWN = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Reasons:
+    """The number of dead letters for each pattern, most frequent first."""
+
+    rows: Sequence[Reason]
+    is_whole: bool
+
+    @property
+    def total(self) -> int:
+        return sum(row.count for row in self.rows)
+
+    def matching(self, filters: LetterFilter) -> int | None:
+        """Return the number that match the filter, or None if unknown."""
+        if reads_entries(filters.arguments()) or not self.is_whole:
+            return None
+        return sum(
+            row.count for row in self.rows if filters.pattern in (None, row.pattern)
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class _PageState:
+    """A page's state, cached across reloads while its search runs."""
+
+    reasons: Reasons
+    search: Search
+
+
+async def letters(visit: Visit) -> Page:
+    target = await Target.find(visit)
+    began_s = seconds()
+    now = await visit.now()
+    group = await target.describe(visit)
+    filters = LetterFilter.read(visit, now)
+    found = await _find(visit, target, filters.fixed(now), group.dead_letters)
+    reasons, search = found.reasons, found.search
+    if not visit.text("stop"):
+        await search.advance(visit, began_s)
+    matching = reasons.matching(filters)
+    if reads_entries(filters.arguments()) and search.is_done and not visit.text("from"):
+        matching = search.scan.matched
+    is_scanning = not search.is_done and not visit.text("stop")
+    return Page(
+        "letters.html",
+        {
+            "key": visit.name("key"),
+            "name": target.group,
+            "target": target,
+            "group": group,
+            "letters_max": int(group.settings.get("max-dead-letters", 0)),
+            "filters": filters,
+            "reads_entries": reads_entries(filters.arguments()),
+            "causes": CAUSES,
+            "ages": AGES,
+            "reasons": reasons,
+            "top_reasons": reasons.rows[:_REASONS_SHOWN],
+            "search": search,
+            "matching": matching,
+            "is_scanning": is_scanning,
+            "from": visit.name("from") or None,
+            "skip": visit.skip,
+            "rows": ROWS,
+        },
+        now,
+        refresh_s=0.1 if is_scanning else 0,
+        reload_s=0 if is_scanning else None,
+    )
+
+
+async def _find(
+    visit: Visit, target: Target, filters: LetterFilter, total: int
+) -> _PageState:
+    """Resume this page's search, or start one. ``total`` is the unfiltered count."""
+    start = visit.name("from")
+    name = f"letters {target.keys} {target.group!r} {filters.values()} {start!r}"
+    found = visit.session.cache.use(name)
+    if isinstance(found, _PageState) and not found.search.is_done:
+        return found
+    all_ = reads_entries(filters.arguments()) and not start
+    search = Search(target, filters, start or START, all_=all_)
+    found = _PageState(await _reasons(visit, target, filters, total), search)
+    visit.session.cache.keep(name, found)
+    return found
+
+
+async def _reasons(
+    visit: Visit, target: Target, filters: LetterFilter, total: int
+) -> Reasons:
+    """Count by pattern, ignoring the pattern, text and task filters. The result is
+    cached, as counting a million dead letters is slow."""
+    run, keys, group = visit.session.server.run, target.keys, target.group
+    scans = await run(
+        ask_each(keys, lambda key: ("XDLQ", "SCAN", key, group, 0, "COUNT", 1))
+    )
+    latest = read_rows(Letter, {key: rows for key, (_, _, rows) in scans.items()})
+    # The total alone would miss equal numbers of additions and removals.
+    newest_ms = [letter.dead_at for letter in latest]
+    others = replace(filters, pattern=None, text="", task=None)
+    name = f"reasons {keys} {group!r} {others.values()} {total} {newest_ms}"
+    cached = visit.session.cache.use(name)
+    if isinstance(cached, Reasons) and not filters.age:
+        return cached
+    rows = await run(count_letters(keys, group, *others.arguments()))
+    reasons = Reasons(rows, len(rows) < REASONS_MAX)
+    if not filters.age:
+        visit.session.cache.keep(name, reasons)
+    return reasons

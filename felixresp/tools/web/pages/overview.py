@@ -1,0 +1,131 @@
+"""The overview page: the queues that need attention, then all queues."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.shortage_advice import Advice
+from felixresp.tools.display.diagnosis import (
+    Finding,
+    NextStep,
+    findings,
+    headline,
+    sentence,
+)
+from felixresp.tools.display.explanations import pattern_line
+from felixresp.tools.queries.connection import Arg
+from felixresp.tools.queries.overview import Overview, exactly
+from felixresp.tools.queries.queues import affected, ask_queues
+from felixresp.tools.queries.queues.groups import as_description, describe_each
+from felixresp.tools.queries.queues.reasons import find_cause
+from felixresp.tools.queries.reports.task_stats import NO_TASKS, Tasks
+from felixresp.tools.web.pages.tasks import failed_tasks
+from felixresp.tools.web.visit import SKIP_MAX, Page, Visit
+
+ROWS = 20
+REFRESH_S = 5
+_FINDINGS = 7
+_STATE_FILTERS = (
+    "look",
+    "paused",
+    "dead",
+    "idle",
+)  # The state filters that the page offers.
+_SORTS = (
+    "waiting",
+    "key",
+    "state",
+    "in-work",
+    "retrying",
+    "oldest",
+    "added-rate",
+    "finished-rate",
+    "dead-letters",
+)
+# These turn the favicon red.
+_ALARM_STATES = ("full", "stuck", "breaker", "unread", "nogroup")
+# Above this, looking up the top failure reason would be slow.
+_LETTERS_MAX = 10_000
+
+
+async def overview(visit: Visit) -> Page:
+    search = visit.text("q").strip()
+    state_filter = visit.text("state") if visit.text("state") in _STATE_FILTERS else ""
+    default = "state" if state_filter == "look" else _SORTS[0]
+    sort = visit.text("sort") if visit.text("sort") in _SORTS else default
+    skip = visit.skip
+    arguments: list[Arg] = ["SORT", sort, "SKIP", skip, "COUNT", ROWS, "HOUR"]
+    arguments += ["MATCH", containing(search)] if search else []
+    arguments += ["STATE", state_filter] if state_filter else []
+    arguments += [] if search or state_filter or skip else ["WORST", _FINDINGS]
+    found = await visit.session.server.run(ask_queues(*arguments))
+    tasks = NO_TASKS if search or state_filter or skip else await failed_tasks(visit)
+    full = await visit.session.server.shortages()
+    # One pager turns the pages of both tables.
+    lists = {"": found.lists.count, "look": found.lists.unconsumed}.get(state_filter, 0)
+    total = max(found.matching, lists)
+    return Page(
+        "overview.html",
+        {
+            "found": found,
+            "full": full,
+            "alarm": full
+            or found.lists.unconsumed
+            or any(map(found.states.get, _ALARM_STATES)),
+            "headline": _headline(found, tasks, full, search),
+            "failing": tasks.failing,
+            "findings": await _findings(visit, found),
+            "lists": found.lists.in_state(state_filter),
+            "search": search,
+            "state_filter": state_filter,
+            "sort": sort,
+            "skip": skip,
+            "last": min(total, SKIP_MAX),
+            "total": total,
+            "rows": ROWS,
+        },
+        found.now,
+        refresh_s=REFRESH_S,
+    )
+
+
+def _headline(found: Overview, tasks: Tasks, full: list[Advice], search: str) -> str:
+    if search and not found.streams and not found.lists.count:
+        return f"No queue has “{search}” in its name"
+    return headline(found, tasks, full)
+
+
+def containing(text: str) -> bytes:
+    """Return a glob for the names that contain the text."""
+    return b"*%b*" % exactly(text.encode("utf-8", "replace"))
+
+
+async def _findings(visit: Visit, found: Overview) -> list[tuple[Finding, str]]:
+    """Return each finding with its sentence."""
+    return [
+        (await _allowed(visit, one), await _sentence(visit, one, found.now))
+        for one in findings(found)
+    ]
+
+
+async def _allowed(visit: Visit, one: Finding) -> Finding:
+    """Replace the Resume button if this user may not resume."""
+    if one.badge.step is not NextStep.RESUME:
+        return one
+    trips = describe_each(list(affected(one.stream, one.group)), one.group.name)
+    with suppress(ReplyError):
+        if "pause" in as_description(await visit.session.server.run(trips)).allowed:
+            return one
+    return replace(one, badge=replace(one.badge, step=NextStep.WHY))
+
+
+async def _sentence(visit: Visit, one: Finding, now: int) -> str:
+    group = one.group
+    if group.state == "dying" and group.dead_letters > _LETTERS_MAX:
+        return one.sentence
+    cause = pattern_line(
+        await visit.session.server.run(find_cause(one.stream, group, now))
+    )
+    return sentence(one.stream, group, now, cause) if cause else one.sentence

@@ -1,0 +1,99 @@
+"""The Jinja environment, with the templates' filters and globals."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from pathlib import Path
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined
+
+from felixresp.tools.display import (
+    diagnosis,
+    escaping,
+    explanations,
+    formatting,
+    jobs,
+    scheduling,
+    steps,
+    task_stats,
+)
+from felixresp.tools.display.lists import element_line
+from felixresp.tools.display.task_calls import task_call
+from felixresp.tools.queries.steps import GROUP
+from felixresp.tools.queries.text_replies import as_bytes
+from felixresp.tools.web.links import in_url, link, name_in_url
+from felixresp.tools.web.widgets.charts import chart, outcomes, run_times, shares
+from felixresp.tools.web.widgets.field_values import read_value
+
+HERE = Path(__file__).parent
+
+
+class Rendering:
+    def __init__(self, root: str, server: str) -> None:
+        """``root`` is the path prefix of all pages; ``server`` is the server's name."""
+        self._templates = Environment(
+            loader=FileSystemLoader(HERE / "templates"),
+            autoescape=True,
+            undefined=StrictUndefined,
+            trim_blocks=True,
+            lstrip_blocks=True,
+        )
+        self._templates.filters |= {
+            "age": formatting.age,
+            "brief": escaping.printable_value,
+            "bytes": as_bytes,
+            "clock": _clock,
+            "content": jobs.content,
+            "due": formatting.due,
+            "id_time": explanations.entry_time,
+            "in_url": in_url,
+            "iso": _iso,
+            "minute": lambda ms: _clock(ms)[:5],
+            "timestamp": formatting.timestamp,
+            "number": formatting.number,
+            "pattern": explanations.pattern_line,
+            "reason": escaping.reason_line,
+            "progress": jobs.progress,
+            "rate": formatting.rate,
+            "text": escaping.printable,
+            "url_name": name_in_url,
+            "value": read_value,
+        }
+        self._templates.globals |= {
+            "chart": chart,
+            "counted": formatting.counted,
+            "link": lambda route, **values: link(root, route, values),
+            "attempt_end": explanations.attempt_end,
+            "badge": diagnosis.badge,
+            "group_badge": diagnosis.group_badge,
+            "element_line": element_line,
+            "list_finding": diagnosis.list_finding,
+            "limit_notes": scheduling.limit_notes,
+            "stream_badge": diagnosis.stream_badge,
+            "shares": shares,
+            "outcomes": outcomes,
+            "run_times": run_times,
+            "tasks": task_stats,
+            "stream_notes": scheduling.stream_notes,
+            "sentence": diagnosis.sentence,
+            "timeout_advice": diagnosis.timeout_advice,
+            "child_of": steps.child_of,
+            "join_summary": steps.join_summary,
+            "step_kind": steps.step_kind,
+            "task_group": GROUP,
+            "task_call": task_call,
+            "server": server,
+        }
+
+    def render(self, template: str, context: Mapping[str, object]) -> str:
+        return self._templates.get_template(template).render(context)
+
+
+def _clock(ms: int) -> str:
+    """The time of day, in UTC."""
+    return formatting.timestamp(ms, ms)
+
+
+def _iso(ms: int) -> str:
+    return datetime.fromtimestamp(ms // 1000, UTC).isoformat()

@@ -1,0 +1,164 @@
+"""Turn pages, redirects and errors into HTTP responses."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from secrets import token_urlsafe
+
+from aiohttp import web
+
+from felixresp.client.errors import ReplyError
+from felixresp.clock import SystemClock, seconds
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.web.access.sessions import Session
+from felixresp.tools.web.backend import NotAllowed, Unreachable
+from felixresp.tools.web.links import link, name_from_url
+from felixresp.tools.web.rendering import Rendering
+from felixresp.tools.web.visit import Flash, Message, Page, Redirect, read_values
+
+_RELOAD_S = 5
+_GROUP = "This"  # Replaced by the group's name if the URL has one.
+_NOTE_S = 60
+# Permissions cannot be checked while the server is unreachable, so a cached page is
+# served only to an open tab that refreshes within this time.
+_PAGE_S = 30
+_CACHED_MAX = 256 * 1024  # Pages with more characters are not cached.
+_FLASH_ID = "told"  # The query parameter with a flash message's ID.
+_MISSING = ("No such", "NOGROUP", "The XGROUP subcommand requires")
+_UNKNOWN = "unknown "  # The start of the error for an unsupported command.
+
+
+class _Cached:
+    """A cached flash message or page, with its expiry time."""
+
+    def __init__(self, value: Flash | Page, for_s: float) -> None:
+        self.value = value
+        self.until_s = seconds() + for_s
+
+
+class Responses:
+    def __init__(self, root: str, server: str) -> None:
+        self._root = root
+        self._server = server
+        self._clock = SystemClock()
+        self._rendering = Rendering(root, server)
+
+    def respond(
+        self, request: web.Request, session: Session, result: Page | Message | Redirect
+    ) -> web.Response:
+        if isinstance(result, Message):
+            return self.show_message(request, session, result)
+        if isinstance(result, Redirect):
+            return self._redirect(session, result)
+        response = self.show(request, session, result)
+        if request.method != "POST" and len(response.text or "") <= _CACHED_MAX:
+            session.cache.keep(request.raw_path, _Cached(result, _PAGE_S))
+        else:
+            session.cache.pop(request.raw_path, None)
+        return response
+
+    def failed(
+        self, request: web.Request, session: Session, error: Exception
+    ) -> web.Response:
+        """Respond with an error page, or with the cached page marked stale if the
+        server is unreachable."""
+        if isinstance(error, NotAllowed):
+            session.cache.clear()
+        page = _cached(session, request.raw_path)
+        if isinstance(error, Unreachable) and isinstance(page, Page):
+            session.cache.keep(request.raw_path, _Cached(page, _PAGE_S))
+            return self.show(request, session, page, is_stale=True)
+        message = self._error_message(error, session.user)
+        if isinstance(error, ReplyError) and (name := _group(request)):
+            title = message.title.replace(_GROUP, name)
+            message = replace(message, title=title)
+        if request.method == "POST":
+            message = replace(message, reload_s=None)  # Never resubmit a form.
+        return self.show_message(request, session, message)
+
+    def show(
+        self,
+        request: web.Request,
+        session: Session,
+        page: Page,
+        *,
+        is_stale: bool = False,
+    ) -> web.Response:
+        frame = {
+            "reload_s": _RELOAD_S if is_stale else page.reload_s,
+            "refresh_s": _RELOAD_S if is_stale else page.refresh_s,
+            "alarm": False,
+            "here": request.raw_path,
+            "is_stale": is_stale,
+            "note": _cached(session, _flash_key(request.query.get(_FLASH_ID, ""))),
+            "now": page.now,
+            "token": session.token,
+            "user": session.user,
+        }
+        return web.Response(
+            text=self._rendering.render(page.template, {**frame, **page.context}),
+            status=503 if is_stale else page.status,
+            content_type="text/html",
+        )
+
+    def show_message(
+        self, request: web.Request, session: Session, message: Message
+    ) -> web.Response:
+        context = {"message": message}
+        now, reload_s = self._clock.wall_ms(), message.reload_s
+        page = Page("message.html", context, now, message.status, reload_s=reload_s)
+        return self.show(request, session, page)
+
+    def _redirect(self, session: Session, to: Redirect) -> web.Response:
+        """Redirect. The flash message is cached, so it survives a refresh."""
+        flash_id = token_urlsafe(8) if to.note else ""
+        if to.note:
+            session.cache.keep(_flash_key(flash_id), _Cached(to.note, _NOTE_S))
+        location = link(self._root, to.route, {**to.values, _FLASH_ID: flash_id})
+        return web.Response(status=303, headers={"Location": location})
+
+    def _error_message(self, error: Exception, user: str) -> Message:
+        code = str(error)
+        if isinstance(error, Unreachable):
+            title = f"{self._server} is unreachable"
+            text = f"Retrying in {_RELOAD_S} seconds."
+            return Message(503, title, text, reload_s=_RELOAD_S)
+        if isinstance(error, NotAllowed):
+            text = f"User {user or 'default'} lacks the permission to view this."
+            return Message(403, f"{_GROUP} is not accessible", text, code)
+        if not isinstance(error, ReplyError):
+            return Message(400, "Invalid link")
+        if code.startswith(_MISSING):
+            text = "It was removed or renamed."
+            return Message(404, f"{_GROUP} no longer exists", text)
+        if code.startswith(_UNKNOWN):
+            text = "The dashboard needs a felixresp server of its own version or later."
+            return Message(
+                502, f"{self._server} does not support this page", text, code
+            )
+        return Message(502, "The server refused the request", code=code)
+
+
+def _cached(session: Session, name: str) -> Flash | Page | None:
+    cached = session.cache.get(name)
+    return (
+        cached.value
+        if isinstance(cached, _Cached) and seconds() < cached.until_s
+        else None
+    )
+
+
+def _group(request: web.Request) -> str:
+    """Return the group and key that the URL names, or an empty string."""
+    values = read_values(request.raw_path.partition("?")[2])
+    if "key" not in values or "group" not in values:
+        return ""
+    key, group = (
+        printable(name_from_url(values[name][-1])) for name in ("key", "group")
+    )
+    return f"{group} on {key}"
+
+
+def _flash_key(flash_id: str) -> str:
+    """Return a flash message's cache key, distinct from the pages' paths."""
+    return f"note {flash_id}"

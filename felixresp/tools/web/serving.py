@@ -1,0 +1,44 @@
+"""Run the dashboard's HTTP server until SIGINT or SIGTERM."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from contextlib import suppress
+
+from aiohttp import web
+
+from felixresp.tools.web.access.public_url import PublicURL
+from felixresp.tools.web.application import Application
+
+_LINE_BYTES = 64 * 1024  # URLs contain keys, which can be long.
+_SHUTDOWN_S = 3
+
+
+def run(server: str, listen: str, port: int, url: str, metrics_match: str) -> None:
+    """Raises ValueError for an invalid URL, and OSError if it cannot listen."""
+    address = PublicURL.read(url) if url else PublicURL()
+    application = Application(server, address, metrics_match)
+    asyncio.run(_serve(application, listen, port, address.root))
+
+
+async def _serve(application: Application, listen: str, port: int, root: str) -> None:
+    runner = web.AppRunner(
+        application.build(),
+        access_log=None,
+        max_line_size=_LINE_BYTES,
+        shutdown_timeout=_SHUTDOWN_S,
+    )
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, listen, port).start()
+        host, real_port, *_ = runner.addresses[0]
+        url_host = f"[{host}]" if ":" in host else host
+        print(f"the queues are on http://{url_host}:{real_port}{root}/", flush=True)
+        stopped = asyncio.Event()
+        for number in (signal.SIGINT, signal.SIGTERM):
+            with suppress(NotImplementedError):  # On Windows a signal just ends it.
+                asyncio.get_running_loop().add_signal_handler(number, stopped.set)
+        await stopped.wait()
+    finally:
+        await runner.cleanup()

@@ -1,0 +1,105 @@
+"""A page request, and the results that a page handler can return."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import parse_qsl
+
+from felixresp.client.errors import ReplyError
+from felixresp.clock import SystemClock
+from felixresp.tools.queries.connection import Arg
+from felixresp.tools.queries.overview import NOW, read_overview
+from felixresp.tools.web.access.sessions import Session
+from felixresp.tools.web.links import name_from_url
+
+_TEXT_MAX = 16 * 1024  # The longest failure reason.
+_NUMBER_MAX = 2**53
+SKIP_MAX = 100_000  # The largest SKIP that the server accepts.
+_CLOCK = SystemClock()
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    template: str
+    context: Mapping[str, object]
+    now: int  # The time of the figures, in Unix milliseconds.
+    status: int = 200
+    refresh_s: float = 0  # Refresh interval of page.js; 0 for none.
+    reload_s: int | None = None  # Delay of a full reload, which needs no script.
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """An error or notice shown instead of a page."""
+
+    status: int
+    title: str
+    text: str = ""
+    code: str = ""  # The server's error text, or a flag to type.
+    reload_s: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Flash:
+    """A short-lived notice above a page."""
+
+    title: str
+    text: str = ""
+    code: str = ""
+    is_bad: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Redirect:
+    """A redirect after a change, with an optional flash message."""
+
+    route: str
+    values: Mapping[str, Any]
+    note: Flash | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Visit:
+    session: Session
+    values: Mapping[str, Sequence[str]] = field(default_factory=dict)
+
+    async def ask(self, *arguments: Arg) -> Any:
+        """Run a command. Raises ReplyError, SignedOut or Unreachable."""
+        return await self.session.server.ask(*arguments)
+
+    def text(self, field: str) -> str:
+        """Return a text parameter, truncated."""
+        return self.values.get(field, ("",))[-1][:_TEXT_MAX]
+
+    def name(self, field: str) -> bytes:
+        """Return a parameter that holds a name, which can be any bytes."""
+        return name_from_url(self.values.get(field, ("",))[-1])
+
+    def names(self, field: str) -> Sequence[bytes]:
+        return [name_from_url(value) for value in self.values.get(field, ())]
+
+    def number(self, field: str) -> int:
+        text = self.text(field)
+        return min(int(text), _NUMBER_MAX) if text.isascii() and text.isdigit() else 0
+
+    @property
+    def skip(self) -> int:
+        """The number of rows on earlier pages."""
+        return min(self.number("skip"), SKIP_MAX)
+
+    async def now(self) -> int:
+        """The server's time, in unix milliseconds."""
+        try:
+            return read_overview(await self.ask(*NOW)).now
+        except ReplyError:
+            return _CLOCK.wall_ms()
+
+
+def read_values(pairs: str) -> Mapping[str, Sequence[str]]:
+    """Parse a query or form. Raises ValueError if it has too many fields."""
+    values: dict[str, list[str]] = {}
+    for name, value in parse_qsl(pairs, keep_blank_values=True, max_num_fields=200):
+        values.setdefault(name, []).append(value)
+    return values

@@ -1,0 +1,186 @@
+"""The pages in a real browser: keys, script, colours, a phone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from redis import Redis
+from selenium.webdriver import Chrome, Keys
+from selenium.webdriver.common.by import By
+from selenium.webdriver.support.wait import WebDriverWait
+
+from tests.support.server_process import HOST, ServerProcess
+from tests.tools.jobs.joins import suspended_parent
+from tests.tools.web.chromium import DESK, PHONE, chromium, complaints, hosts, show_as
+from tests.tools.web.jobs import bury
+from tests.tools.web.process import pages
+
+LONG = "shop:eu-central-1:orders:status-changed:notify-marketplace-sellers:v2"
+BODY = '{"event": "order.paid", "note": "' + "x" * 300 + '"}'
+LIMIT_S = 60
+_LOOKS = """
+const style = getComputedStyle(document.body), page = document.documentElement
+return [page.scrollWidth, style.backgroundColor, style.color]"""
+# Even without a window, Chromium renders its own toolbar and keeps old pages alive.
+_UNUSED = (
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIReloadButton,"
+    "InitialWebUI,BackForwardCache,RenderDocument,SpareRendererForSitePerProcess",
+    "--disable-software-rasterizer",
+    "--kiosk",
+)
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def address(server: ServerProcess) -> Iterator[str]:
+    with pages(server.url) as found:
+        yield found
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chrome]:
+    with chromium(tmp_path_factory.mktemp("browser"), *_UNUSED) as one:
+        yield one
+
+
+@pytest.fixture
+def browser(running: Chrome, address: str) -> Iterator[Chrome]:
+    """Afterwards nothing may have gone wrong in it, and nobody else was asked."""
+    show_as(running, DESK)
+    complaints(running)
+    hosts(running)
+    yield running
+    assert complaints(running) == []
+    assert hosts(running) == {address.removeprefix("http://")}
+
+
+@pytest.fixture
+def ids(redis: Redis) -> list[str]:
+    """Of dead letters, and there is a queue with a long name."""
+    redis.xadd(LONG, {"job": "x"})
+    fields = {"body": BODY, "picture": b"\x89PNG" + bytes(100)}
+    found = bury(redis, "webhook", "deliver", ["timeout: no answer"] * 25, fields)
+    return [id_.decode() for id_ in found]
+
+
+def press(browser: Chrome, *keys: str) -> None:
+    for key in keys:
+        browser.switch_to.active_element.send_keys(key)
+
+
+def until(browser: Chrome, words: str) -> None:
+    """A page that was clicked on comes a moment later."""
+
+    def is_said(_: Chrome) -> bool:
+        said = browser.execute_script("return document.body?.innerText ?? ''")
+        return words in said
+
+    WebDriverWait(browser, LIMIT_S, 0.05).until(is_said, words)
+
+
+def test_somebody_finds_a_queue_and_puts_letters_back_by_keys(
+    browser: Chrome,
+    address: str,
+    redis: Redis,
+    ids: list[str],  # noqa: ARG001
+) -> None:
+    browser.get(address)
+    browser.find_element(By.TAG_NAME, "body").send_keys("/")
+    press(browser, "hook", Keys.ENTER)
+    until(browser, "All matching queues")
+    browser.find_element(By.TAG_NAME, "body").send_keys("j")
+    press(browser, Keys.ENTER)
+    until(browser, "longest-running job first")
+    browser.find_element(By.LINK_TEXT, "25 dead letters").click()
+    until(browser, "By reason")
+    browser.find_element(By.TAG_NAME, "body").send_keys("j")
+    press(browser, "x", "j", "j", "x")
+    browser.find_element(By.XPATH, "//button[text()='Retry…']").click()
+    until(browser, "Retry 2 dead letters?")
+    browser.find_element(By.XPATH, "//button[text()='Retry 2']").click()
+    until(browser, "2 queued for retry.")
+
+    assert redis.execute_command("XDLQ", "LEN", "webhook", "deliver") == 23
+
+
+def test_one_box_chooses_all_of_the_page(
+    browser: Chrome,
+    address: str,
+    ids: list[str],  # noqa: ARG001
+) -> None:
+    browser.get(f"{address}/dead?key=webhook&group=deliver")
+    browser.find_element(By.ID, "all").click()
+    browser.find_element(By.XPATH, "//button[text()='Discard…']").click()
+
+    until(browser, "Discard 20 dead letters?")
+
+
+def test_that_box_is_there_when_a_page_was_renewed(
+    browser: Chrome,
+    address: str,
+    ids: list[str],  # noqa: ARG001
+) -> None:
+    """As at the end of a long search."""
+    browser.get(f"{address}/dead?key=webhook&group=deliver")
+    browser.execute_script("return renew()")
+    browser.find_element(By.ID, "all").click()
+
+    assert len(browser.find_elements(By.CSS_SELECTOR, "td.pick :checked")) == 20
+
+
+def test_an_open_page_takes_fresh_figures(
+    browser: Chrome,
+    address: str,
+    redis: Redis,
+    ids: list[str],  # noqa: ARG001
+) -> None:
+    browser.get(address)
+    redis.xadd("sitemap", {"job": "x"})
+
+    until(browser, "sitemap")
+
+
+@pytest.mark.parametrize("width", [PHONE, DESK])
+def test_every_page_fits(
+    browser: Chrome, address: str, server: ServerProcess, ids: list[str], width: int
+) -> None:
+    with Redis(HOST, server.port, decode_responses=True, protocol=2) as texts:
+        parent = suspended_parent(texts, 3)[0]
+        word = "unbroken" * 20
+        texts.xgroup_create(word, "other", mkstream=True)
+        texts.xgroup_create(word, word)
+        dead = texts.xadd(word, {"task": word})
+        texts.xreadgroup(word, word, {word: ">"})
+        failure = "FATAL", "IDS", 1, dead, "REASON", word
+        texts.execute_command("XNACK", word, word, *failure)
+    place = "key=webhook&group=deliver"
+    wide = f"key={word}&group={word}&task={word}&worker={word}"
+    show_as(browser, width)
+    for path in (
+        "",
+        f"queue?{place}",
+        f"queue?key={LONG}",
+        f"dead?{place}",
+        f"dead?{place}&text=order",
+        f"entry?{place}&id={ids[0]}",
+        f"entry?key=albums&group=workers&id={parent}",
+        f"ask?{place}&do=redrive&which=match",
+        *("workers", "cron", f"search?q={ids[0]}"),
+        *(f"{page}?{wide}" for page in ("queue", "tasks", "jobs", "dead", "enqueue")),
+        f"entry?{wide}&id={dead}",
+        f"ask?{wide}&do=pause",
+        "sign-in",
+    ):
+        browser.get(f"{address}/{path}")
+        for colours in "dark", "light":
+            show_as(browser, width, colours)
+            needed, ground, letters = browser.execute_script(_LOOKS)
+            assert needed <= width, path
+            is_dark = brightness(ground) < brightness(letters)
+            assert is_dark == (colours == "dark"), path
+
+
+def brightness(colour: str) -> int:
+    return sum(int(part) for part in colour.removeprefix("rgb(").strip(")").split(","))

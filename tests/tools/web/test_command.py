@@ -1,0 +1,63 @@
+"""``felixresp web`` starts, ends, and says what is wrong with a call."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from urllib.request import urlopen
+
+import pytest
+
+from tests.support import fork_server
+from tests.support.server_process import HOST, ServerProcess
+from tests.tools.web.process import pages
+
+
+def test_it_serves_the_pages_until_it_is_told_to_end(server: ServerProcess) -> None:
+    with pages(server.url) as address, urlopen(f"{address}/") as answer:
+        assert answer.status == 200
+        assert answer.headers["Content-Type"] == "text/html; charset=utf-8"
+
+
+@pytest.mark.parametrize("package", ["aiohttp", "jinja2", "redis", "prometheus_client"])
+@pytest.mark.slow
+def test_without_its_packages_it_says_what_to_install(package: str) -> None:
+    code = f"import sys; sys.modules[{package!r}] = None"
+    main = f"{code}\nfrom felixresp.cli import main\nraise SystemExit(main())"
+    command = [sys.executable, "-c", main, "web"]
+
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert done.returncode == 1
+    assert "pip install '.[web]'" in done.stderr
+    assert "Traceback" not in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        (["redis://ops:secret@127.0.0.1"], "leave the password out of the URL"),
+        (["redis://ops:secret"], "write redis://USER:PASSWORD@HOST"),
+        (["http://127.0.0.1"], "redis://"),
+        (["--public-url", "ops.example"], "must have the form https://HOST/PATH"),
+        (["--url", "ops.example"], "must have the form https://HOST/PATH"),
+        (["--listen", "ops:secret@localhost"], "--listen takes an address"),
+        (["--listen", "192.0.2.1"], "cannot listen on 192.0.2.1:8379"),
+    ],
+)
+def test_a_wrong_call_is_told(words: list[str], reason: str) -> None:
+    done = fork_server.run("web", *words)
+
+    assert done.returncode == 1
+    assert reason in done.stderr
+    assert "secret" not in done.stderr
+    assert "Traceback" not in done.stderr
+
+
+def test_a_port_that_is_taken_is_told(server: ServerProcess) -> None:
+    done = fork_server.run("web", "--port", str(server.port))
+
+    assert done.returncode == 1
+    place = f"{HOST}:{server.port}"
+    told = f"felixresp: cannot listen on {place}: address already in use\n"
+    assert done.stderr.endswith(told)

@@ -1,0 +1,150 @@
+"""A queue tells what holds it up, and who; an entry what happened to it."""
+
+from __future__ import annotations
+
+import pytest
+from redis import Redis
+
+from felixresp.tools.web import responses
+from tests.tools.web.jobs import bury
+from tests.tools.web.reader import Reader
+
+PAGE = "/queue?key=resize"
+
+
+@pytest.fixture
+def ids(redis: Redis) -> list[str]:
+    """One is held and its second attempt, one is finished, one is new."""
+    ask = redis.execute_command
+    ask("XGROUP", "CREATE", "resize", "thumbs", "0", "MKSTREAM")
+    ask("XGROUP", "CREATE", "resize", "archive", "0")
+    ids = [redis.xadd("resize", {"job": str(number)}) for number in range(3)]
+    ask("XPOLL", "resize", "thumbs", "thumbs-1", "COUNT", 2)
+    ask("XACK", "resize", "thumbs", ids[1])
+    ask("XNACK", "resize", "thumbs", "FAIL", "IDS", 1, ids[0], "REASON", "no disk")
+    ask("XPOLL", "resize", "thumbs", "thumbs-7", "COUNT", 1)
+    return [id_.decode() for id_ in ids]
+
+
+def test_a_queue_tells_what_its_position_waits_for(
+    reader: Reader, ids: list[str]
+) -> None:
+    found = reader.get(f"{PAGE}&group=thumbs")
+
+    assert f"Oldest unfinished job: {ids[0]} ." in found.text
+    assert "thumbs-7 has been running the job for 0 s: attempt 2 of 5." in found.text
+    assert "1 running" in found.text
+    assert "1 waiting" in found.text
+    assert "2 workers, longest-running job first" in found.text
+    held = reader.get(found.links["thumbs-7"].partition("#")[0])
+    assert "Jobs running on thumbs-7" in held.text
+
+
+def test_a_worker_that_is_gone_is_told(reader: Reader, redis: Redis) -> None:
+    redis.execute_command("XGROUP", "CREATE", "resize", "thumbs", "0", "MKSTREAM")
+    redis.execute_command("XGROUP", "CREATECONSUMER", "resize", "thumbs", "lost")
+    redis.execute_command("XPOLL", "resize", "thumbs", "here")
+
+    found = reader.get(PAGE).text
+
+    assert "lost not connected" in found
+    assert "here not connected" not in found
+
+
+def test_another_group_can_be_looked_at(reader: Reader, ids: list[str]) -> None:  # noqa: ARG001
+    found = reader.get(f"{PAGE}&group=thumbs")
+
+    other = reader.get(found.links["Show archive"])
+
+    assert "No worker has polled yet." in other.text
+    assert "3 waiting" in other.text
+
+
+def test_a_group_is_paused_and_resumed(reader: Reader, ids: list[str]) -> None:  # noqa: ARG001
+    for button, words in (("Pause…", "Group paused."), ("Resume…", "Group resumed.")):
+        page = reader.get(f"{PAGE}&group=thumbs")
+        question = reader.get(page.links[button])
+        assert "thumbs?" in question.text
+        assert words in reader.send(question.forms["do"]).text
+
+
+def test_a_queue_says_first_that_it_is_paused(reader: Reader, redis: Redis) -> None:
+    bury(redis, "invoice", "pdf", ["410 Gone"])
+    redis.execute_command("XGROUP", "PAUSE", "invoice", "pdf")
+    redis.xadd("invoice", {"job": "x"})
+
+    assert "pdf: Paused since " in reader.get("/queue?key=invoice").text
+    redis.copy("invoice", "bill")  # Since when is not known there.
+    assert "pdf: Paused. 1 job is waiting" in reader.get("/queue?key=bill").text
+
+
+def test_an_entry_has_its_history(reader: Reader, ids: list[str]) -> None:
+    found = reader.get(f"/entry?key=resize&group=thumbs&id={ids[0]}")
+
+    assert "Running" in found.text
+    assert "Failed: “no disk”" in found.text
+    question = reader.get(found.links["Dead-letter this job…"])
+    done = reader.send(question.forms["do"])
+    assert "Dead" in done.text
+    assert "given up by default" in done.text
+    question = reader.get(done.links["Retry this job…"])
+    assert "1 queued for retry." in reader.send(question.forms["do"]).text
+
+
+@pytest.mark.parametrize(
+    ("number", "word"), [(0, "Running"), (1, "Finished"), (2, "Waiting")]
+)
+def test_an_entry_tells_its_state(
+    reader: Reader, ids: list[str], number: int, word: str
+) -> None:
+    found = reader.get(f"/entry?key=resize&group=thumbs&id={ids[number]}")
+
+    assert found.heading == word
+
+
+def test_an_entry_that_is_gone_can_only_be_discarded(
+    reader: Reader, redis: Redis
+) -> None:
+    [id_] = bury(redis, "invoice", "pdf", ["410 Gone"])
+    redis.xdel("invoice", id_)
+
+    found = reader.get(f"/entry?key=invoice&group=pdf&id={id_.decode()}")
+
+    assert "The entry is no longer in the stream" in found.text
+    assert "Discard this job" in found.text
+    assert "Retry this job" not in found.text
+
+
+@pytest.mark.parametrize(
+    ("path", "words"),
+    [
+        ("/queue?key=nothing", "No queue nothing"),
+        ("/queue?key=resize&group=pdf", "pdf on resize no longer exists"),
+        ("/dead?key=resize&group=pdf", "pdf on resize no longer exists"),
+        ("/entry?key=gone&group=pdf&id=1-0", "pdf on gone no longer exists"),
+    ],
+)
+def test_an_old_link_says_what_is_gone(
+    reader: Reader,
+    ids: list[str],  # noqa: ARG001
+    path: str,
+    words: str,
+) -> None:
+    found = reader.get(path)
+
+    assert found.status == 404
+    assert words in found.text
+
+
+def test_what_was_done_is_told_for_a_while(
+    reader: Reader,
+    ids: list[str],  # noqa: ARG001
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """An open page takes fresh figures, and would lose it at once."""
+    ask = reader.get("/ask?do=pause&key=resize&group=thumbs")
+    done = reader.send(ask.forms["do"])
+
+    assert "Group paused." in reader.get(done.path).text
+    monkeypatch.setattr(responses, "_NOTE_S", -1)
+    assert "Group paused." not in reader.send(ask.forms["do"]).text
