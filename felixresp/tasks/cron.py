@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from felixresp.tasks.codec import Codec, signature
 from felixresp.tasks.message import Message
+from felixresp.worker.failures import warn
 
 if TYPE_CHECKING:
     from felixresp.client.round_trips import Command
@@ -101,12 +102,26 @@ def add_schedule(
     if distinct_ids or new.key or new.unique:
         digest = blake2b(repr((job.queue, _identity(new))).encode(), digest_size=6)
         new = replace(new, id_prefix=f"{digest.hexdigest()}-")
+    _warn_if_absorbed(new, task.queue.crons)
     crons = {_identity(cron): cron for cron in [*task.queue.crons, new]}
     siblings = [one for one in crons if one[:3] == (job.task, line, tz)]
     for one in siblings:
         crons[one] = replace(crons[one], has_sibling=len(siblings) > 1)
     task.queue.crons[:] = crons.values()
     return crons[_identity(new)]
+
+
+def _warn_if_absorbed(new: Cron, others: list[Cron]) -> None:
+    """Warn now: the server enqueues these jobs, so no producer will see it happen."""
+    for other in others:
+        if new.unique and new.unique == other.unique and new.task != other.task:
+            warn(
+                "the schedules of %r and %r have the same unique value, so a waiting"
+                ' job of one absorbs the other\'s; pass unique_per="task" to run both',
+                other.task,
+                new.task,
+            )
+            return
 
 
 def _identity(cron: Cron) -> tuple[str, ...]:

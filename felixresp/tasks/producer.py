@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import groupby, islice
@@ -23,6 +24,7 @@ from felixresp.tasks.deploy.names import check_name
 from felixresp.tasks.errors import QueueFull
 from felixresp.tasks.message import Message, new_job_id
 from felixresp.tasks.queues import Queue, name_fields
+from felixresp.worker.failures import warn
 
 if TYPE_CHECKING:
     from felixresp.tasks.task import Call
@@ -38,6 +40,8 @@ _ADVICE = {
     ),
     ("Unknown group setting", "Group setting"): "correct configure_queue({!r})",
 }
+_WARNING_S = 60
+_next_warning: dict[str, float] = {}  # By task.
 _idle_producers: list[str] = []
 
 
@@ -148,12 +152,30 @@ def adopt_original_ids(
         if has_result or not isinstance(entries, list):  # Or the user may not read.
             continue
         found = [Message.read("", id_, fields_of(words)) for id_, words in entries]
-        ids = [one.id for one in found if one.unique == message.unique]
-        if not ids:
+        twins = [one for one in found if one.unique == message.unique]
+        if not twins:
             lost.append(at)
-        elif message.id not in ids:
-            message.id = ids[-1]
+        elif all(one.id != message.id for one in twins):
+            message.id = twins[-1].id
+            if twins[-1].task != message.task:
+                _warn_absorbed(message, twins[-1])
     return lost
+
+
+def _warn_absorbed(message: Message, original: Message) -> None:
+    """Warn that a task will not run, at most once a minute for each task."""
+    now = time.monotonic()
+    if now >= _next_warning.get(message.task, now):
+        _next_warning[message.task] = now + _WARNING_S
+        warn(
+            "%r was not enqueued: job %r of %r waits in the queue %r with the same"
+            " unique value, and result() will be its result;"
+            ' pass unique_per="task" to run both',
+            message.task,
+            original.id,
+            original.task,
+            message.queue,
+        )
 
 
 @contextmanager

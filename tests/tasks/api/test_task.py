@@ -41,6 +41,28 @@ def test_a_unique_value_counts_for_the_queue_or_for_one_task(app, client, per, j
     assert len(set(ids)) == client.xlen("default") == jobs
 
 
+def test_a_job_that_another_task_absorbs_is_logged(app, caplog):
+    first, second = (app.task(name=f"absorb.{n}")(send).using(unique="u") for n in "ab")
+    original = first.enqueue("ann")
+    first.enqueue("ann")
+    assert caplog.messages == []
+
+    second.enqueue("ann")
+    second.enqueue("ann")
+
+    (line,) = caplog.messages
+    assert all(w in line for w in (first.name, second.name, original.id, "unique_per"))
+
+
+@pytest.mark.parametrize(("per", "lines"), [("queue", 1), ("task", 0)])
+def test_schedules_that_absorb_each_other_are_logged(caplog, per, lines):
+    app = App()
+    for name in "ab":
+        app.cron("0 3 * * *", name=name, unique="u", unique_per=per)(lambda: None)
+
+    assert caplog.text.count("unique_per") == lines
+
+
 def test_unique_values_of_different_tasks_differ():
     assert unique_value("a:b", "c") != unique_value("a", "b:c")
 
