@@ -1,13 +1,26 @@
-"""Cancel a job in any unfinished state, with the children that it waits for."""
+"""Cancel a job in any unfinished state, with the children that it waits for.
+
+The library and the tools delete a job's entry with different commands, as their
+permissions differ. All that follows is end_cancelled().
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from itertools import groupby, islice
 from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
-from felixresp.client.job_format import GROUP, job_id_of, result_key, store_result
+from felixresp.client.job_format import (
+    GROUP,
+    RESULT_TTL_S,
+    cancelled_record,
+    job_id_of,
+    result_key,
+    status_of,
+    store_cancelled,
+)
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -19,10 +32,46 @@ from felixresp.client.round_trips import (
 from felixresp.client.step_format import children, join_key, open_joins, steps_key
 
 UNFINISHED = "scheduled", "waiting", "running", "retrying", "suspended"
-RESULT_TTL_S = 3600  # Where the task's own result_ttl is not known.
 _BATCH = 100
 
 Place = tuple[str, str]  # A stream, and an entry's ID or a ticket.
+# What follows a change, such as storing results: for how many jobs it failed, and why.
+Failures = dict[str, tuple[int, str]]
+
+
+class Deleted(NamedTuple):
+    """A job whose entry has been deleted, and the state that it was in."""
+
+    job_id: str
+    entry_id: str = ""
+    state: str = ""
+
+    def store_result(self, stream: str, ttl_s: float) -> list[Command]:
+        running = self.entry_id if self.state == "running" else ""
+        return store_cancelled(stream, self.job_id, ttl_s, running)
+
+
+@dataclass(slots=True)
+class Cancellation:
+    """What end_cancelled() has found."""
+
+    running_children: list[Place] = field(default_factory=list)  # At any depth.
+    failures: Failures = field(default_factory=dict)  # Of "result" and "steps".
+    error: Exception | None = None  # The first.
+
+    def note_errors(self, part: str, replies: Sequence[Any]) -> None:
+        for reply in replies:
+            if isinstance(reply, Exception):
+                self.fail(part, 1, reply)
+
+    def fail(self, part: str, count: int, error: Exception) -> None:
+        earlier, text = self.failures.get(part, (0, str(error)))
+        self.failures[part] = earlier + count, text
+        self.error = self.error or error
+
+    def raise_failure(self) -> None:
+        if self.error:
+            raise self.error
 
 
 def read_jobs(places: list[Place]) -> RoundTrips[list[dict[str, Any]]]:
@@ -33,69 +82,136 @@ def read_jobs(places: list[Place]) -> RoundTrips[list[dict[str, Any]]]:
 
 
 def cancel(place: Place, ttl_s: float) -> RoundTrips[bool]:
-    """Return whether the job was unfinished."""
-    was_unfinished, below = yield from _delete(place[0], [place[1]], ttl_s)
-    yield from _delete_all(below)
-    return was_unfinished
+    """Cancel a job with the library's permissions. Return whether it was unfinished."""
+    stream, entry_id = place
+    jobs = yield from _delete(stream, [entry_id], ttl_s)
+    (yield from end_cancelled(stream, jobs, ttl_s)).raise_failure()
+    return bool(jobs)
+
+
+def end_cancelled(
+    stream: str, jobs: Sequence[Deleted], ttl_s: float
+) -> RoundTrips[Cancellation]:
+    """Store the results of deleted jobs, discard their steps and cancel their children.
+
+    With a ``ttl_s`` of 0 no result is stored. Error replies are returned, not raised.
+    """
+    found = Cancellation()
+    if not jobs:
+        return found
+    yield from _store_results(stream, jobs, ttl_s, found)
+    # Most jobs have no steps, and cancelling those needs no permission to look.
+    (count,) = yield [("EXISTS", *(steps_key(stream, job.job_id) for job in jobs))]
+    if not isinstance(count, int):
+        count = sum(job.state == "suspended" for job in jobs)
+    if count:
+        try:
+            below = yield from _take_steps(stream, [job.job_id for job in jobs])
+            yield from _cancel_children(below, found)
+        except Exception as error:  # Each client has its own class of error replies.
+            found.fail("steps", count, error)
+    return found
 
 
 def discard_steps(
-    stream: str, job_id: str, known: Mapping[str, str] | None = None
+    stream: str, job_ids: Sequence[str], known: Mapping[str, str] | None = None
 ) -> RoundTrips[None]:
-    """For a job that has been deleted. ``known`` are fields that its hash has had."""
-    key = steps_key(stream, job_id)
-    stored, _ = yield from in_transaction(("HGETALL", key), ("DEL", key))
-    fields = {**(known or {}), **fields_of(stored)}
-    yield from _delete_all((yield from _end_joins(stream, job_id, fields)))
+    """Delete the steps of jobs that are gone, and cancel their children.
+
+    ``known`` are fields that the hash of a single job has had.
+    """
+    found = Cancellation()
+    yield from _cancel_children((yield from _take_steps(stream, job_ids, known)), found)
+    found.raise_failure()
 
 
-def discard_all_steps(stream: str, job_ids: Sequence[str]) -> RoundTrips[None]:
-    """Like discard_steps(), with few round trips."""
+def _store_results(
+    stream: str, jobs: Sequence[Deleted], ttl_s: float, found: Cancellation
+) -> RoundTrips[None]:
+    """Store CANCELLED, also over a failure from before a redrive."""
+    if not ttl_s:
+        return
+    stored = yield [one for job in jobs for one in job.store_result(stream, ttl_s)]
+    taken = [job for job, reply in zip(jobs, stored, strict=True) if reply is None]
+    results = yield [("GET", result_key(stream, job.job_id)) for job in taken]
+    again: list[Command] = []
+    for job, old in zip(taken, results, strict=True):
+        if isinstance(old, str) and _is_outdated(old, job):
+            again.append(("DELEX", result_key(stream, job.job_id), "IFEQ", old))
+            again += job.store_result(stream, ttl_s)
+    found.note_errors("result", stored + (yield again)[1::2])
+
+
+def _is_outdated(result: str, job: Deleted) -> bool:
+    if job.state == "running":  # It may have ended since its deletion.
+        return result != cancelled_record(job.entry_id)
+    return status_of(result) == "FAILED"
+
+
+def _take_steps(
+    stream: str, job_ids: Sequence[str], known: Mapping[str, str] | None = None
+) -> RoundTrips[list[Place]]:
+    """Delete the jobs' steps, and return the children that they were waiting for."""
+    below = []
     for at in range(0, len(job_ids), _BATCH):
         keys = {one: steps_key(stream, one) for one in job_ids[at : at + _BATCH]}
         reads = (("HGETALL", key) for key in keys.values())
         replies = yield from in_transaction(*reads, ("DEL", *keys.values()))
-        below = []
         for job_id, stored in zip(keys, replies, strict=False):
-            below += yield from _end_joins(stream, job_id, fields_of(stored))
-        yield from _delete_all(below)
+            fields = {**(known or {}), **fields_of(stored)}
+            below += yield from _end_joins(stream, job_id, fields)
+    return below
 
 
-def _delete_all(places: list[Place]) -> RoundTrips[None]:
+def _cancel_children(places: list[Place], found: Cancellation) -> RoundTrips[None]:
+    """Go down a level at a time: a chain of children may be too long for recursion."""
     while places:
         below: list[Place] = []
         for stream, group in groupby(sorted(places), itemgetter(0)):
             while batch := [entry_id for _, entry_id in islice(group, _BATCH)]:
-                below += (yield from _delete(stream, batch, RESULT_TTL_S))[1]
+                jobs = yield from _delete(stream, batch, RESULT_TTL_S)
+                yield from _store_results(stream, jobs, RESULT_TTL_S, found)
+                below += yield from _take_steps(stream, [job.job_id for job in jobs])
+                found.running_children += (
+                    (stream, job.entry_id) for job in jobs if job.state == "running"
+                )
         places = below
 
 
 def _delete(
     stream: str, entry_ids: list[str], ttl_s: float
-) -> RoundTrips[tuple[bool, list[Place]]]:
-    """Return whether the first was unfinished, and the children of all."""
+) -> RoundTrips[list[Deleted]]:
+    """Delete the unfinished jobs among these. Their results go in the same transaction,
+    so that nobody waits for ever if the caller dies."""
     found = yield from read_jobs([(stream, one) for one in entry_ids])
-    jobs = {
-        entry_id: job_id_of(entry_id, fields_of(job["fields"]))
+    jobs = [
+        Deleted(job_id_of(entry_id, fields_of(job["fields"])), entry_id, job["state"])
         for entry_id, job in zip(entry_ids, found, strict=True)
         if job.get("state") in UNFINISHED
-    }
+    ]
     if not jobs:
-        return False, []
-    results = yield from ask(*(("GET", result_key(stream, j)) for j in jobs.values()))
-    keys = [steps_key(stream, job_id) for job_id in jobs.values()]
-    commands: list[Command] = [("XJOB", "GET", stream, GROUP, entry_ids[0])]
-    commands += [("HGETALL", key) for key in keys]
-    commands += [("DEL", *keys), ("XDELEX", stream, "DELREF", "IDS", len(jobs), *jobs)]
-    for job_id, result in zip(jobs.values(), results, strict=True):
-        if result and "SUCCESSFUL" not in result[:30]:  # From before a redrive.
-            commands.append(("DELEX", result_key(stream, job_id), "IFEQ", result))
-        commands += store_result(stream, job_id, ttl_s, "CANCELLED")
-    first, *replies = yield from in_transaction(*commands)
-    below = []
-    for job_id, stored in zip(jobs.values(), replies, strict=False):
-        below += yield from _end_joins(stream, job_id, fields_of(stored))
-    return fields_of(first).get("state") in (*UNFINISHED, "dead"), below
+        return []
+    ids = [job.entry_id for job in jobs]
+    replies = yield from in_transaction(
+        *(("XJOB", "GET", stream, GROUP, entry_id) for entry_id in ids),
+        ("XDELEX", stream, "DELREF", "IDS", len(ids), *ids),
+        *(command for job in jobs for command in job.store_result(stream, ttl_s)),
+    )
+    deleted = []
+    for job, reply in zip(jobs, replies, strict=False):
+        state = fields_of(reply).get("state", "")
+        if state in (*UNFINISHED, "dead"):
+            deleted.append(job._replace(state=state))
+        elif (yield from _is_cancelled(stream, job)):  # The transaction was resent.
+            deleted.append(job)
+    return deleted
+
+
+def _is_cancelled(stream: str, job: Deleted) -> RoundTrips[bool]:
+    if job.state == "scheduled":  # It may have come due, and have another entry ID.
+        return False
+    (result,) = yield from ask(("GET", result_key(stream, job.job_id)))
+    return status_of(result or "") == "CANCELLED"
 
 
 def _end_joins(

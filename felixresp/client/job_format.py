@@ -5,13 +5,18 @@ docs/reference/job-format.md describes them.
 
 from __future__ import annotations
 
+import json
 import math
 import os
 import re
 from collections.abc import Mapping
 
+_Command = tuple[str | bytes | int, ...]
+
 GROUP = "workers"  # Of every queue of tasks.
+RESULT_TTL_S = 3600  # The default, and where the task's own is not known.
 HASH_TAG = re.compile(r"[^{]*\{[^}]+\}")
+_STATUS = re.compile(r'\{\s*"status":\s*"(\w+)"')
 # Seven days. The odd millisecond marks a stream as a queue of felixresp.celery.
 CELERY_FOLLOW_MAX_MS = 7 * 86_400_000 + 1
 
@@ -40,14 +45,47 @@ def result_key(stream: str, job_id: str) -> str:
     return side_key(stream, f"result:{job_id}")
 
 
-def store_result(
-    stream: str, job_id: str, ttl_s: float, status: str, text: str = "null"
-) -> list[tuple[str | bytes | int, ...]]:
-    """``text`` is JSON: the return value, or the reason of a failure."""
+def status_of(record: str) -> str:
+    """Return a result's status, without parsing its value. Empty for other text."""
+    found = _STATUS.match(record)
+    return found[1] if found else ""
+
+
+def cancelled_record(running_entry_id: str = "") -> str:
+    """Return the result of a cancelled job. If it was running, this names its entry:
+    the success of that run cannot replace it, but that of another job with its ID."""
+    entry = f',"entry":"{running_entry_id}"' if running_entry_id else ""
+    return f'{{"status":"CANCELLED","error":null{entry}}}'
+
+
+def store_success(
+    stream: str, job_id: str, ttl_s: float, value_json: str, entry_id: str
+) -> list[_Command]:
+    """Return the commands that store a return value, unless this run was cancelled."""
+    record = f'{{"status":"SUCCESSFUL","return_value":{value_json}}}'
+    return _store(stream, job_id, ttl_s, record, "IFNE", cancelled_record(entry_id))
+
+
+def store_failure(
+    stream: str, job_id: str, ttl_s: float, reason: str
+) -> list[_Command]:
+    """Return the commands that store a failure. It replaces no result: a worker that
+    has lost its claim must not overwrite the success of another."""
+    record = f'{{"status":"FAILED","error":{json.dumps(reason)}}}'
+    return _store(stream, job_id, ttl_s, record, "NX")
+
+
+def store_cancelled(
+    stream: str, job_id: str, ttl_s: float, running_entry_id: str = ""
+) -> list[_Command]:
+    """Return the commands that store a cancel. They replace no result."""
+    return _store(stream, job_id, ttl_s, cancelled_record(running_entry_id), "NX")
+
+
+def _store(
+    stream: str, job_id: str, ttl_s: float, record: str, *condition: str
+) -> list[_Command]:
     if not ttl_s:
         return []
-    member = "return_value" if status == "SUCCESSFUL" else "error"
-    record = f'{{"status":"{status}","{member}":{text}}}'
-    command = "SET", result_key(stream, job_id), record, "PX", math.ceil(ttl_s * 1000)
-    # A worker that lost its claim must not overwrite the success of another.
-    return [command if status == "SUCCESSFUL" else (*command, "NX")]
+    ttl_ms = math.ceil(ttl_s * 1000)
+    return [("SET", result_key(stream, job_id), record, "PX", ttl_ms, *condition)]

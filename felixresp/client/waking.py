@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from felixresp.client.job_format import GROUP, result_key
+from felixresp.client.job_format import GROUP, result_key, status_of
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -86,7 +86,7 @@ def send_signal(
 ) -> RoundTrips[None]:
     """Until the job has begun a step, its partition may be unknown."""
     results = yield from ask(*(("GET", result_key(one, job_id)) for one in streams))
-    if any(result and '"FAILED"' not in result[:20] for result in results):
+    if any(result and status_of(result) != "FAILED" for result in results):
         return
     looks = [("HEXISTS", steps_key(one, job_id), "entry") for one in streams]
     found = zip(streams, (yield from ask(*looks)), strict=True)

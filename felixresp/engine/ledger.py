@@ -56,7 +56,7 @@ class Ledger:
         self.cache = cache
         self.connections = connections
         self.holds = holds
-        self.now_ms = 0  # Of the current command; only for what is not stored.
+        self.now_ms = 0  # Of the current command; no stored deadline may use it.
         self.is_memory_short: Callable[[], bool] = lambda: False  # See Footprint.
         self.changes: list[Change] = []
         self.commands_done = 0  # Recovery counts each replayed change as one.

@@ -19,6 +19,7 @@ from typing import (
     overload,
 )
 
+from felixresp.client.job_format import RESULT_TTL_S
 from felixresp.client.partitions import partition_keys
 from felixresp.client.round_trips import Command
 from felixresp.tasks import enqueueing, hooks
@@ -43,8 +44,6 @@ R = TypeVar("R")
 H = TypeVar("H", bound=Hook)
 F = TypeVar("F", bound=hooks.FailureHook)
 S = TypeVar("S", bound=Callable[[], object])
-
-RESULT_TTL_S = 3600
 
 
 class TaskOptions(TypedDict, total=False):

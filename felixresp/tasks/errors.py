@@ -60,6 +60,7 @@ class Suspended(BaseException):
     keys: Sequence[str] = ()  # These are kept for as long as the steps.
     sleep: str = ""  # The step's name, if it is a sleep.
     is_backpressure: bool = False
+    is_cancelled: bool = False  # The job will not run again.
     # Makes the job a dead letter instead. ``writes`` go with that, provided that
     # ``reads`` still have these ``replies``.
     error: ChildFailed | None = None

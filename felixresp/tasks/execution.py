@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import json
 import math
 import random
 import time
@@ -27,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from redis.exceptions import RedisError
 
-from felixresp.client.job_format import store_result
+from felixresp.client.job_format import RESULT_TTL_S, store_failure, store_success
 from felixresp.client.round_trips import Command, fields_of, run_trips
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report, send_reports
@@ -35,6 +34,7 @@ from felixresp.tasks import hooks
 from felixresp.tasks.connection import in_thread
 from felixresp.tasks.errors import (
     YEAR_S,
+    JobCancelled,
     JobExpired,
     Retry,
     SerializationError,
@@ -43,7 +43,6 @@ from felixresp.tasks.errors import (
     WorkerLost,
     timed_out,
 )
-from felixresp.tasks.job import JobStatus
 from felixresp.tasks.message import Message, TaskContext
 from felixresp.tasks.queues import GROUP, name_fields
 from felixresp.tasks.retries import Backoff
@@ -61,7 +60,6 @@ _UNKNOWN_MAX_S = 86_400  # How long a job waits for a worker that knows its task
 _SPARE_S = 30  # For what is not the task's own work, such as hooks after its end.
 _RETRY_MS = 1000
 _ANSWER_S = 0.2  # If a step's request takes longer, the task's timeout pauses.
-_ORPHAN_TTL_S = 3600  # The result of a job without a task.
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +95,9 @@ class Settlement:
     A postponed job has not run. Neither it nor a suspended one has used an attempt.
     """
 
-    outcome: Literal["done", "retry", "dead", "expired", "postponed", "suspended"]
+    outcome: Literal[
+        "done", "retry", "dead", "expired", "postponed", "suspended", "cancelled"
+    ]
     commands: list[Command]
     failure: Failure | None = None
     delay_s: float = 0
@@ -135,6 +135,18 @@ def untimed() -> Iterator[None]:
             run.untimed_until = before
 
 
+def is_cancelled() -> bool:
+    """In a plain task: tell whether its job is known to be cancelled."""
+    run = _plain_run.get(None)
+    return run is not None and run.is_cancelled
+
+
+def release_cancelled(stream: str, receipt: str) -> Command:
+    """Return the nack that frees a cancelled job's key. It is neither a success nor a
+    failure, and with RETRYCOUNT the run still counts for the rates."""
+    return nack_command(stream, GROUP, "SILENT", receipt, "RETRYCOUNT", 0)
+
+
 def ending_at_waits() -> AbstractContextManager[None]:
     """In a plain task that wraps the user's: see ``StoredSteps.__enter__``."""
     run = _plain_run.get(None)
@@ -157,6 +169,8 @@ class Run:
         self.task: Task[..., Any] | None = app.find_task(self.message.task)
         self.is_timed_out = False  # Each says why the task is being cancelled.
         self.is_interrupted = False
+        self.is_killed = False
+        self.knows_of_cancel = False  # From the worker's heartbeat.
         self.inner: asyncio.Task[Any] | None = None  # See ``cancellable``.
         self.untimed_until = 0.0  # By ``time.monotonic``.
         self.before_failure_hooks: Callable[[Run, Settlement], None] | None = None
@@ -182,6 +196,10 @@ class Run:
         if error:
             self.timeout = _SPARE_S
 
+    @property
+    def is_cancelled(self) -> bool:
+        return self.knows_of_cancel or self.steps.is_cancelled
+
     def is_untimed(self, now: float) -> bool:
         asked_at = min(self.steps.asked_at, default=now)
         return now < self.untimed_until or now - asked_at > _ANSWER_S
@@ -190,6 +208,8 @@ class Run:
         """Run in this thread, and ``async`` hooks in ``loop``."""
         with self._job:
             settlement = self.refusal or self._attempt(loop)
+            if self.is_cancelled:
+                return self._cancelled()
             if isinstance(settlement, Suspended):
                 settlement = self._suspend(settlement)
             for hook in self._failure_hooks(settlement):
@@ -200,6 +220,8 @@ class Run:
     async def acall(self) -> Settlement:
         with self._job:
             settlement = await self._aattempt()
+            if self.is_cancelled:
+                return self._cancelled()
             if isinstance(settlement, Suspended):
                 wait = settlement
                 try:
@@ -281,11 +303,19 @@ class Run:
         claim = self.delivery.stream, GROUP, "SILENT", self.delivery.receipt
         return Settlement("suspended", [nack_command(*claim, *options)], wait=wait)
 
+    def _cancelled(self) -> Settlement:
+        """End a cancelled job. Whether its code returned or raised does not matter."""
+        delivery = self.delivery
+        nack = release_cancelled(delivery.stream, delivery.receipt)
+        return Settlement("cancelled", [nack])
+
     def explained(self, error: BaseException) -> BaseException:
         if not (self.is_timed_out and isinstance(error, asyncio.CancelledError)):
             return error
         if task := asyncio.current_task():
             task.uncancel()  # For the timeouts and task groups of hooks.
+        if self.is_killed:
+            return JobCancelled(f"job {self.message.id} was cancelled and killed")
         return timed_out(self.timeout or 0).with_traceback(error.__traceback__)
 
     def _suppressed(self) -> Settlement:
@@ -375,7 +405,7 @@ class Run:
 
     def _expired(self) -> Settlement:
         failure = Failure(JobExpired("the job is older than its queue's max_age_ms"))
-        result = self._result(JobStatus.FAILED, json.dumps(failure.summary))
+        result = self._store_failure(failure.summary)
         commands = [*result, self._ack()]
         report = self._report(error_record(failure.summary))
         return Settlement("expired", commands, failure, to_parent=report)
@@ -395,12 +425,16 @@ class Run:
         report = parent and Report(parent, values.record_of(text))
         if (memory := self.steps.memory) and "progress" in memory.fields:
             text += f',"progress":{memory.fields["progress"]}'
-        result = self._result(JobStatus.SUCCESSFUL, text)
+        stream, ttl_s = self.delivery.stream, self.task.result_ttl
+        result = store_success(
+            stream, self.message.id, ttl_s, text, self.delivery.entry_id
+        )
+        result += self._app.result_commands(self.message, ttl_s)
         commands = [*result, *self.steps.forgetting(), self._ack()]
         return Settlement("done", commands, to_parent=report)
 
     def _dead(self, failure: Failure, *options: str | int) -> Settlement:
-        result = self._result(JobStatus.FAILED, json.dumps(failure.reason.decode()))
+        result = self._store_failure(failure.reason.decode())
         nack = *self.nack("FATAL", failure), *options
         report = self._report(error_record(failure.reason.decode()))
         return Settlement("dead", [*result, nack], failure, to_parent=report)
@@ -412,9 +446,9 @@ class Run:
         parent = self._parent()
         return parent and Report(parent, record)
 
-    def _result(self, status: JobStatus, text: str) -> list[Command]:
-        ttl_s = self.task.result_ttl if self.task else _ORPHAN_TTL_S
-        own = store_result(self.delivery.stream, self.message.id, ttl_s, status, text)
+    def _store_failure(self, reason: str) -> list[Command]:
+        ttl_s = self.task.result_ttl if self.task else RESULT_TTL_S
+        own = store_failure(self.delivery.stream, self.message.id, ttl_s, reason)
         return own + self._app.result_commands(self.message, ttl_s)
 
     def nack(

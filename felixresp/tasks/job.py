@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from felixresp.client import cancelling
-from felixresp.client.job_format import job_id_of, result_key, store_result, time_of
+from felixresp.client.job_format import job_id_of, result_key, time_of
 from felixresp.client.round_trips import fields_of, raise_first_error, run_trips
 from felixresp.client.step_format import steps_key
 from felixresp.client.waking import send_signal
@@ -131,9 +131,9 @@ class Job(Generic[R_co]):
         for stream, ticket in self._tickets():
             if not pool.call("XDEL", stream, ticket):
                 return False
-            ttl_s = self.task.result_ttl
-            for command in store_result(stream, self.id, ttl_s, JobStatus.CANCELLED):
-                pool.call(*command)
+            deleted = cancelling.Deleted(self.id, ticket, "scheduled")
+            trips = cancelling.end_cancelled(stream, [deleted], self.task.result_ttl)
+            run_trips(trips, pool.send).raise_failure()
             self.status = JobStatus.CANCELLED
             return True
         return False

@@ -163,7 +163,7 @@ class InlineWorker:
         if settlement.wait:
             self._suspensions += 1
             self._wake_later(run, settlement.wait)
-        elif settlement.outcome != "postponed":
+        elif settlement.outcome not in ("postponed", "cancelled"):
             job = run.message.task, run.message.id, run.delivery.attempt
             attempts.append(Attempt(*job, settlement.outcome, error, self._skipped_s))
 

@@ -91,11 +91,11 @@ class Consumer:
         return entries or []
 
     async def renew(
-        self, receipts: Sequence[str], grace_s: float = _SETTLE_GRACE_S
+        self, receipts: Sequence[str], grace_s: float = _SETTLE_GRACE_S, *options: str
     ) -> list[int]:
         """Return the ms granted to each claim: 0 for one that is lost."""
         extend = "XEXTEND", self.stream, self._group, self._claim_ms
-        words = *extend, "IDS", len(receipts), *receipts
+        words = *extend, "IDS", len(receipts), *receipts, *options
         return list(await self._call(*words, grace_s=grace_s))
 
     async def ack(self, entry_id: str) -> None:

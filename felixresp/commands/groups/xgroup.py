@@ -32,7 +32,7 @@ from felixresp.engine.groups.admin import (
     move,
     state,
 )
-from felixresp.engine.groups.consumers.handouts import Attempt
+from felixresp.engine.groups.consumers.handouts import CANCEL, KILL, Attempt
 from felixresp.engine.groups.consumers.members import consumer_named, remove_consumer
 from felixresp.engine.groups.dlq.rule import RULE
 from felixresp.engine.groups.group import Group
@@ -413,7 +413,7 @@ def _attempt(attempt: Attempt) -> list[_Pair]:
         (b"began", attempt.began_ms),
         (b"lasted", max(attempt.ended_ms - attempt.began_ms, 0)),
         (b"ended", attempt.how),
-        (b"reason", attempt.reason),
+        (b"reason", b"" if attempt.how in (CANCEL, KILL) else attempt.reason),
     ]
 
 

@@ -27,6 +27,7 @@ from felixresp.commands.groups.xjob_scan import (
     Scan,
     ScanByDue,
     ScanByTicket,
+    ScanCancelling,
 )
 from felixresp.commands.groups.xjob_summary import Summary
 from felixresp.commands.help import help_row
@@ -35,8 +36,10 @@ from felixresp.commands.row import Row, container, one_key
 from felixresp.commands.streams.entries import xadd
 from felixresp.engine.groups import intervention
 from felixresp.engine.groups.admin import Explained, expire_due, explain
+from felixresp.engine.groups.cancelling import kept_entry, request_kill
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.intervention import (
+    CANCELLING,
     RETRYING,
     RUNNING,
     SCHEDULED,
@@ -52,7 +55,7 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Map, Reply
 
 _ADD = b"xjob|add"
-_STATES = WAITING, SCHEDULED, RUNNING, RETRYING, SUSPENDED, ALL
+_STATES = WAITING, SCHEDULED, RUNNING, RETRYING, SUSPENDED, CANCELLING, ALL
 _CURSOR = re.compile(rb"[0-9a-f]{1,64}")
 _COUNT = 20
 _IDS_MAX = 200  # A batch takes no more.
@@ -102,7 +105,7 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
 def get(ctx: Context, args: Args) -> Reply:
     key, name, id_ = args.bytes(), args.bytes(), args.id()
     stream, group = _queue(ctx, key, name)
-    if entry := ctx.at_once(partial(stream.entry, id_)):
+    if entry := ctx.at_once(partial(stream.entry, id_)) or kept_entry(group, id_):
         job = Job(id_, entry)
     elif waiting := ctx.at_once(partial(scheduled, stream, id_)):
         job = Job(id_, waiting.entry, waiting.due_ms)
@@ -137,6 +140,15 @@ def cancel(ctx: Context, args: Args, *, force: bool = False) -> Reply:
     if not ctx.at_once(partial(intervention.cancel, stream, group, id_, force=force)):
         return 0
     log_action(ctx, f"cancelled job {format_id(id_).decode()} in", key, None)
+    return 1
+
+
+def kill(ctx: Context, args: Args) -> Reply:
+    key, name, id_ = args.bytes(), args.bytes(), args.id()
+    _, group = _queue(ctx, key, name)
+    if group is None or not request_kill(group, id_, ctx.now_ms):
+        return 0
+    log_action(ctx, f"asked to kill job {format_id(id_).decode()} in", key, None)
     return 1
 
 
@@ -191,7 +203,7 @@ def _scanner(args: Args) -> tuple[Scan, bytes]:
             form = option
         else:
             raise CommandError(SYNTAX)
-    kind = Scan
+    kind = ScanCancelling if state == CANCELLING else Scan
     if state == SCHEDULED:
         kind = ScanByTicket if form or filter_ != Filter() else ScanByDue
     count = count or (sys.maxsize if form == _SUMMARY else _COUNT)
@@ -259,6 +271,9 @@ ROWS: tuple[Row, ...] = (
         get, 5, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(log N)", "Returns a job's state and fields."),
     help_row("XJOB", "stream", "0.3.0", "@stream"),
+    Row("XJOB|KILL key group id",
+        kill, 5, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "0.5.0", "O(1)", "Asks the worker to end a cancelling job's code."),
     Row("XJOB|REVOKE key group id",
         partial(cancel, force=True), 5, "write @stream @manage",
         one_key("RW delete", at=2),
@@ -275,8 +290,8 @@ ROWS: tuple[Row, ...] = (
         "Makes scheduled or retrying jobs due now.",
         tips="nondeterministic_output"),
     Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | SUSPENDED"
-        " | ALL> cursor [COUNT count] [TEXT text] [TASK name] [PATTERN pattern]"
-        " [JUSTID | SUMMARY]",
+        " | CANCELLING | ALL> cursor [COUNT count] [TEXT text] [TASK name]"
+        " [PATTERN pattern] [JUSTID | SUMMARY]",
         scan, -6, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(N) where N is the number of jobs read",
         "Returns a page of the jobs in one state, and the next cursor."),

@@ -13,9 +13,11 @@ from typing import NamedTuple
 
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.cancelling import kept_entry
 from felixresp.engine.groups.dlq.reasons import pattern_id, pattern_of
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.intervention import (
+    CANCELLING,
     RETRYING,
     RUNNING,
     SUSPENDED,
@@ -108,7 +110,7 @@ class Scan:
 
     def _lowest_pending(self, group: Group, start: EntryID) -> EntryID:
         ids: Iterable[EntryID]
-        if self._state == RUNNING:
+        if self._state in (RUNNING, CANCELLING):
             ids, count = group.claimed(), group.in_flight - len(group.delayed)
         else:
             ids = group.delayed if self._state == RETRYING else group.suspended
@@ -163,6 +165,20 @@ class Scan:
         self.position = (node.last if is_whole else jobs[-1].id) + 1
         self.wanted -= len(jobs)
         return jobs
+
+
+class ScanCancelling(Scan):
+    """The cancelling jobs that pass a filter, by ID. They are in no node."""
+
+    def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:  # noqa: ARG002
+        id_ = self._lowest(group, start)
+        self.position = id_ + 1 if id_ < MAX_ID else None
+        self.work += _ENTRY_COST
+        entry = kept_entry(group, id_)
+        if entry is None or not self._matches(entry):
+            return ()
+        self.wanted -= 1
+        return [Job(id_, entry)]
 
 
 class ScanByTicket(Scan):

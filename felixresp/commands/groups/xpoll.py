@@ -46,6 +46,7 @@ class _Request:
     visibility_ms: int | None = None
     reclaim: bool = False
     expired: bool = False
+    cancellable: bool = False
 
 
 def xpoll(ctx: Context, args: Args) -> Answer:
@@ -56,6 +57,7 @@ def xpoll(ctx: Context, args: Args) -> Answer:
     request = _parse(args)
     group = _group(ctx, key, group_name)
     member = member_of(ctx, group, name)
+    member.consumer.is_cancellable = request.cancellable
     if request.reclaim:
         reclaim(group, member, ctx.client.id)
     if request.expired and group.settings.group_max_age_ms:
@@ -190,6 +192,8 @@ def _parse(args: Args) -> _Request:
             request.reclaim = True
         elif option == b"EXPIRED":
             request.expired = True
+        elif option == b"CANCELLABLE":
+            request.cancellable = True
         else:
             raise CommandError(SYNTAX)
     return request
@@ -197,7 +201,7 @@ def _parse(args: Args) -> _Request:
 
 ROWS: tuple[Row, ...] = (
     Row("XPOLL key group consumer [COUNT count] [BLOCK ms] [VISIBILITY ms] [RECLAIM]"
-        " [EXPIRED]",
+        " [EXPIRED] [CANCELLABLE]",
         xpoll, -4, "write blocking @stream @consume", one_key("RO access"),
         "stream", "0.1.0", "O(log N + M) where M is the number of entries delivered",
         "Claims entries, each with its attempt, receipt and deadline; can block."),

@@ -23,9 +23,11 @@ from felixresp.commands.reports.streams import (
     streams_where,
 )
 from felixresp.commands.row import Row, container
+from felixresp.engine.groups.cancelling import kept_entry
 from felixresp.engine.groups.claims import still_claimed_from
 from felixresp.engine.groups.consumers.handouts import Consumer
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.intervention import job_state
 from felixresp.engine.ids import EntryID, format_id
 from felixresp.engine.partitions import queue_of
 from felixresp.protocol.encoder import encode
@@ -34,7 +36,10 @@ from felixresp.protocol.reply import Entries, Map, Reply
 _WORKERS_MAX, _NAMES_MAX, _QUEUES_MAX, _JOBS_MAX = 100_000, 100, 100, 1000
 _IDS = 1000  # Claims that one step checks.
 _IDS_PER_UNIT, _LOAD_WORK = 25, 20
-_REVOKE = ((b"cancel", b"XJOB REVOKE <key> <group> 1-1"),)
+_ACTIONS = (
+    (b"cancel", b"XJOB REVOKE <key> <group> 1-1"),
+    (b"kill", b"XJOB KILL <key> <group> 1-1"),
+)
 
 _TOO_MANY = b"ERR XWORKERS GET takes at most 100 names"
 
@@ -167,6 +172,7 @@ def _add_job(ctx: Context, claim: _Claim, jobs: list[Reply]) -> Iterator[int]:
     entry = None
     if may_see(ctx, b"xjob|get", stream.key, group.name):
         entry = ctx.at_once(partial(stream.entry, claim.id))
+        entry = entry or kept_entry(group, claim.id)
     pairs: tuple[tuple[bytes, Reply], ...] = (
         (b"key", stream.key),
         (b"group", group.name),
@@ -174,7 +180,8 @@ def _add_job(ctx: Context, claim: _Claim, jobs: list[Reply]) -> Iterator[int]:
         (b"attempts", group.tally(claim.id).attempts),
         (b"since", _wall(ctx, claim.began_ms)),
         (b"fields", list(brief_fields(entry)[0]) if entry else []),
-        (b"allowed", list(allowed(ctx, stream.key, group.name, _REVOKE))),
+        (b"allowed", list(allowed(ctx, stream.key, group.name, _ACTIONS))),
+        (b"state", job_state(group, claim.id)),
     )
     jobs.append(Map(pairs))
     yield _LOAD_WORK + len(entry or b"") // UNIT_BYTES

@@ -25,6 +25,8 @@ from felixresp.engine.changes import Change, Passed, Ready, Taken, Tally
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.applying import GROUP_CHANGES, apply_taken
 from felixresp.engine.groups.consumers.handouts import (
+    CANCEL,
+    KILL,
     SUSPEND,
     Attempt,
     Consumer,
@@ -332,7 +334,7 @@ class Group:
         """The entry's most recent nack reason, other than a suspension's; empty if
         none was given."""
         for attempt in reversed(self.histories.get(id_, ())):
-            if attempt.reason and attempt.how != SUSPEND:
+            if attempt.reason and attempt.how not in (SUSPEND, CANCEL, KILL):
                 return attempt.reason
         return b""
 

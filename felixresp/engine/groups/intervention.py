@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from felixresp.engine.changes import HandedBack, Passed
+from felixresp.engine.groups.cancelling import cancel_of
 from felixresp.engine.groups.claims import force as make_pending
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
@@ -20,16 +21,19 @@ from felixresp.engine.streams.stream import Stream
 
 WAITING, SCHEDULED = b"waiting", b"scheduled"
 RUNNING, RETRYING, SUSPENDED = b"running", b"retrying", b"suspended"
+CANCELLING = b"cancelling"
 
 
 def job_state(group: Group | None, id_: EntryID) -> bytes:
-    """The state of an entry that is in the stream. Raises NotResident."""
+    """The state of an entry that is in the stream, or pending. Raises NotResident."""
     if group is None or id_ in group.owed:
         return WAITING
     if id_ in group.suspended:
         return SUSPENDED
+    if id_ in group.delayed:
+        return RETRYING
     if id_ in group.pending:
-        return RETRYING if id_ in group.delayed else RUNNING
+        return CANCELLING if cancel_of(group, id_) else RUNNING
     if id_ in group.dead_letters.listed:
         return b"dead"
     return WAITING if group.is_new(id_) else b"finished"

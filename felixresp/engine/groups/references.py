@@ -12,6 +12,7 @@ from collections.abc import Container, Iterable, Sequence, Set
 from operator import attrgetter
 
 from felixresp.engine.changes import Discarded, Thinned
+from felixresp.engine.groups.cancelling import cancel_of, keep_claims
 from felixresp.engine.groups.consumers.progress import note_deletion
 from felixresp.engine.groups.dlq.dead_letters import record_losses
 from felixresp.engine.groups.group import Group
@@ -43,6 +44,9 @@ def delete(stream: Stream, ids: Sequence[EntryID], policy: bytes) -> Sequence[in
     kept = _needed(groups, ids) if policy == ACKED else frozenset[EntryID]()
     unneeded = (id_ for id_ in dict.fromkeys(ids) if id_ not in kept)
     deleted = {id_: DELETED for id_ in unneeded if stream.contains(id_)}
+    if policy == DELREF:
+        for group in groups:
+            keep_claims(group, _among(group.pending, deleted), stream.ledger.now_ms)
     tickets = stream.remove_and_cancel(tuple(deleted), ids)
     note_deletion(stream, list(deleted))
     if tickets:
@@ -72,10 +76,12 @@ def ack_and_delete(
 
 
 def drop(stream: Stream, ids: Iterable[EntryID]) -> None:
-    """DELREF: remove these entries from the PEL and the DLQ of every group."""
+    """DELREF: remove these entries from the PEL and the DLQ of every group. The
+    claim of a cancelling job stays."""
     unique = sorted(set(ids))
     for group in stream.groups.values():
-        record_losses(group, _among(group.pending, unique), ())
+        pending = _among(group.pending, unique)
+        record_losses(group, [id_ for id_ in pending if not cancel_of(group, id_)], ())
         letters = _among(group.dead_letters.listed, unique)
         if letters:
             group.record(Discarded(group, tuple(letters)))

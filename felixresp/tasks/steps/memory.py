@@ -24,7 +24,7 @@ from felixresp.client.step_format import KEEP_MS, keep, steps_key
 from felixresp.tasks.connection import ConnectionPool, is_outage
 from felixresp.tasks.errors import StepError, Suspended
 from felixresp.tasks.queues import GROUP
-from felixresp.worker.client import is_full
+from felixresp.worker.client import is_full, is_syntax_error
 from felixresp.worker.consumer import nack_command
 from felixresp.worker.failures import warn
 
@@ -82,12 +82,19 @@ class Memory:
         after = *keep(self.key), self._extend
         replies = self.send([("MULTI",), *commands, *after, ("EXEC",)])
         if _is_lost(replies[-1]):
-            self._clean_up()
-            msg = "it was cancelled, or its claim was lost"
-            raise Suspended(msg)
+            raise self._end_of_run()
         raise_first_error(replies)
         done: list[Any] = replies[-1][: len(commands)]
         return done
+
+    def check_claim(self) -> None:
+        """Raise Suspended if the job must not go on. This seldom costs an fsync."""
+        replies = self.send([(*self._extend, "HEARTBEAT")])
+        if is_syntax_error(replies[0]):  # The server is older than 0.5.0.
+            replies = self.send([self._extend])
+        if _is_lost(replies):
+            raise self._end_of_run()
+        raise_first_error(replies)
 
     def run(self, trips: RoundTrips[T]) -> T:
         return run_trips(trips, self.send)
@@ -162,15 +169,24 @@ class Memory:
             return False
         return True
 
-    def _clean_up(self) -> None:
-        """A job that is gone has just written to its hash, and may have children that
-        whoever cancelled it could not know."""
+    def _end_of_run(self) -> Suspended:
+        is_cancelled = self._clean_up() == "cancelling"
+        reason = "it was cancelled, or its claim was lost"
+        return Suspended(reason, is_cancelled=is_cancelled)
+
+    def _clean_up(self) -> str:
+        """Return the job's state, and discard its steps if it is over. It may just have
+        written to its hash, and have children that its canceller could not know."""
         (job,) = self.run(cancelling.read_jobs([(self.stream, self.entry_id)]))
-        if job.get("state", "finished") == "finished":
-            self.run(cancelling.discard_steps(self.stream, self.job_id, self.fields))
+        state: str = job.get("state", "finished")
+        if state in ("finished", "cancelling"):
+            self.run(cancelling.discard_steps(self.stream, [self.job_id], self.fields))
+        return state
 
 
 def _is_lost(replies: Any) -> bool:
     """The last of them is that of XEXTEND."""
     last = replies[-1] if isinstance(replies, list) else None
-    return last == [0] or str(last).startswith("NOGROUP")
+    if isinstance(last, list):
+        return bool(last[0] <= 0)  # To a heartbeat, a cancelled job's is negative.
+    return str(last).startswith("NOGROUP")

@@ -68,6 +68,10 @@ class StoredSteps:
         if Failure(error).is_one_of(Suspended):
             raise end from None
 
+    @property
+    def is_cancelled(self) -> bool:
+        return isinstance(self._end, Suspended) and self._end.is_cancelled
+
     def forgetting(self) -> list[Command]:
         """What goes with the ack."""
         if not (memory := self.memory):
@@ -84,6 +88,7 @@ class StoredSteps:
     ) -> Any:
         codec, record = self._find(name, function)
         if not record:
+            self._check_claim()
             record = self._store(name, codec, time.time(), function(*args, **kwargs))
         return codec.decode_result(json.loads(record))
 
@@ -93,6 +98,7 @@ class StoredSteps:
         find = partial(self._find, name, function)
         codec, record = find() if self.memory else await self.in_thread(find)
         if not record:
+            await self.in_thread(self._check_claim)
             began_s, value = time.time(), await awaited(function(*args, **kwargs))
             record = await self.in_thread(self._store, name, codec, began_s, value)
         return codec.decode_result(json.loads(record))
@@ -109,6 +115,11 @@ class StoredSteps:
         with self._using() as memory:
             is_new = self._is_new(memory, name, "step")
         return codec, "" if is_new else memory.fields[f"step:{name}"]
+
+    def _check_claim(self) -> None:
+        """End the run if the job was cancelled, or another worker has it now."""
+        with self._using() as memory:
+            memory.check_claim()
 
     def _store(self, name: str, codec: Codec, began_s: float, value: object) -> str:
         with _not_retried():

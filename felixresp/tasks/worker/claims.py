@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from felixresp.client.round_trips import Command
+from felixresp.client.job_format import RESULT_TTL_S, store_cancelled
+from felixresp.client.round_trips import Command, fields_of
+from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report
+from felixresp.tasks.execution import release_cancelled
 from felixresp.tasks.queues import GROUP
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
@@ -25,11 +29,15 @@ from felixresp.worker.client import (
     ResponseError,
     Stopped,
     is_full,
+    is_syntax_error,
 )
 from felixresp.worker.consumer import POLL_GRACE_S, Consumer, Entry, nack_command
 from felixresp.worker.failures import Failure
 
 _RETRY_S = 1.0
+HEARTBEAT_S = 1.0  # The server writes only for about every ninth.
+_POLL_OPTIONS = "EXPIRED", "CANCELLABLE"  # Since 0.4.0, and since 0.5.0.
+_SHORT_S = 0.05  # A shorter child is not worth a request to ask if it was cancelled.
 
 
 class Claims:
@@ -42,8 +50,11 @@ class Claims:
         name: str,
         stream: str,
         on_settled: Callable[[int, list[Assignment]], None],
+        *,
+        on_cancels: Callable[[str, dict[str, int]], None],
     ) -> None:
-        """``on_settled`` gets a number of jobs, and those that are back already."""
+        """``on_settled`` gets a number of jobs, and those that are back already.
+        ``on_cancels`` is ``Pool.cancel``."""
         self.queue = reconcile_loop.queue
         self._reconcile_loop = reconcile_loop
         self._client = client
@@ -52,9 +63,11 @@ class Claims:
             client, stream, GROUP, name, claim_ms=CLAIM_MS, set_up=self._set_up
         )
         self._on_settled = on_settled
+        self._on_cancels = on_cancels
         self._has_polled = False
         self._last_error = ""
-        self._expired_option: tuple[str, ...] = ()
+        self._poll_options: tuple[str, ...] = ()
+        self._heartbeat_s = HEARTBEAT_S
         self._lost_replies = 0
         self._held: dict[str, Claim] = {}  # By entry ID, until the job is settled.
         self._acked: set[str] = set()  # Since the last poll began.
@@ -102,7 +115,7 @@ class Claims:
         fresh = [one for one in entries if one[0] not in acked and self._hold(one)]
         if self._lost_replies != self._client.lost_replies:
             self._lost_replies = self._client.lost_replies
-            self._expired_option = ("EXPIRED",)  # The server may have been upgraded.
+            self._poll_options = _POLL_OPTIONS  # The server may have been upgraded.
             with suppress(RedisError, OSError, Stopped):
                 await consumer.give_back_all_but(self._held)
         return fresh
@@ -112,10 +125,25 @@ class Claims:
     ) -> None:
         claim = self._held[job.id]
         claim.commands = commands
-        if report:
-            self._reports.add(report, partial(self._settlements.add, claim))
+        if report and time.monotonic() - job.since > _SHORT_S:
+            self._tasks.create_task(self._settle_child(claim, report))
         else:
-            self._settlements.add(claim)
+            self._send_outcome(claim, report)
+
+    def note_cancel(self, job: Assignment) -> None:
+        """Remember that the job is cancelled, and tell its parent at once."""
+        claim = self._held[job.id]
+        if claim.is_cancelled:
+            return
+        claim.is_cancelled = True
+        if parent := Parent.read(fields_of(job.entry[1]).get("parent", "")):
+            report = Report(parent, error_record("the job was cancelled"))
+            self._reports.add(report, lambda: None)
+
+    async def heartbeat(self) -> None:
+        """Renew the claims, and learn which jobs are cancelled."""
+        if self._held:
+            await self._renew(list(self._held.values()))
 
     def nack(self, job: Assignment, *, has_begun: bool = False) -> Command:
         """Give the job back. The attempt counts only if it has failed, and the delivery
@@ -131,9 +159,8 @@ class Claims:
         async with self._tasks as tasks:
             tasks.create_task(self._settlements.run())
             while True:
-                await asyncio.sleep(RENEW_S)
-                if self._held:
-                    await self._renew(list(self._held.values()))
+                await asyncio.sleep(self._heartbeat_s)
+                await self.heartbeat()
 
     async def leave(self) -> None:
         if self._has_polled or self._consumer.is_set_up:
@@ -144,19 +171,34 @@ class Claims:
         # Wait out an outage here, where a stop can interrupt the wait.
         await self._client.call("EXISTS", self._stream, grace_s=POLL_GRACE_S)
         await self._reconcile_loop.set_up(self._stream)
-        self._expired_option = ("EXPIRED",)
+        self._poll_options = _POLL_OPTIONS
 
     async def _send_poll(self, count: int, commands: list[Command]) -> list[Any]:
         """With the unsent outcomes, if the last poll was full."""
         join, poll = commands
         created, reply = await self._settlements.send_before(
-            [join, poll + self._expired_option]
+            [join, poll + self._poll_options]
         )
         self._settlements.expects_poll = isinstance(reply, list) and len(reply) == count
-        is_error = isinstance(reply, ResponseError)
-        if is_error and self._expired_option and "syntax error" in str(reply):
-            self._expired_option, reply = (), []  # The server is older than 0.4.0.
+        if self._poll_options and is_syntax_error(reply):  # The server is older.
+            self._poll_options, reply = self._poll_options[:-1], []
         return [created, reply]
+
+    async def _settle_child(self, claim: Claim, report: Report) -> None:
+        """Ask first, so that the parent does not get the result of a cancelled job."""
+        await self._renew([claim])
+        self._send_outcome(claim, report)
+
+    def _send_outcome(self, claim: Claim, report: Report | None) -> None:
+        if claim.is_cancelled:
+            job = claim.first
+            # Whoever deleted the entry has stored this already, unless it was by hand.
+            result = store_cancelled(job.stream, job.job_id, RESULT_TTL_S, job.id)
+            claim.commands = [*result, release_cancelled(job.stream, job.receipt)]
+        if report and not claim.is_cancelled:
+            self._reports.add(report, partial(self._settlements.add, claim))
+        else:
+            self._settlements.add(claim)
 
     def _hold(self, entry: Entry) -> bool:
         """Return whether the job is new. One that is running just has a new receipt."""
@@ -178,16 +220,36 @@ class Claims:
     async def _renew(self, claims: list[Claim]) -> None:
         jobs = [claim.latest for claim in claims]
         try:
-            granted = await self._consumer.renew(
-                [job.receipt for job in jobs], math.inf
-            )
+            replies = await self._send_heartbeat([job.receipt for job in jobs])
         except RedisError as error:
             log.warning("cannot renew the claims in %s: %s", self._stream, error)
+            self._heartbeat_s = RENEW_S
             return
-        if not all(granted):  # A process may have suspended one, and will say so.
-            await asyncio.sleep(_RETRY_S)
-        for claim, job, ms in zip(claims, jobs, granted, strict=True):
-            if not (ms or claim.commands or claim.is_lost) and claim.latest is job:
-                claim.is_lost = True
-                text = "the claim on %s %s is lost: another worker may run the job too"
-                log.warning(text, self._stream, job.id)
+        cancels = {}
+        for claim, job, reply in zip(claims, jobs, replies, strict=True):
+            if reply < 0 and job.id in self._held:
+                self.note_cancel(job)
+                cancels[job.id] = reply
+            elif reply == 0:  # Or a process has suspended the job, and will say so.
+                loop = asyncio.get_running_loop()
+                loop.call_later(_RETRY_S, self._warn_if_lost, claim, job)
+        if cancels:
+            self._on_cancels(self._stream, cancels)
+
+    async def _send_heartbeat(self, receipts: list[str]) -> list[int]:
+        renew = partial(self._consumer.renew, receipts, math.inf)
+        try:
+            replies = await renew("HEARTBEAT")
+        except ResponseError as error:
+            if not is_syntax_error(error):
+                raise
+            self._heartbeat_s = RENEW_S  # Before 0.5.0 each renewal is a write.
+            return await renew()
+        self._heartbeat_s = HEARTBEAT_S
+        return replies
+
+    def _warn_if_lost(self, claim: Claim, job: Assignment) -> None:
+        if not (claim.commands or claim.is_lost) and claim.latest is job:
+            claim.is_lost = True
+            text = "the claim on %s %s is lost: another worker may run the job too"
+            log.warning(text, self._stream, job.id)

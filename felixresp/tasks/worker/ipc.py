@@ -8,6 +8,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from felixresp.client import waking
+from felixresp.client.job_format import job_id_of
 from felixresp.client.round_trips import Command, fields_of
 from felixresp.tasks.outbox.running import RelayReport
 from felixresp.tasks.queues import Queue
@@ -16,6 +17,7 @@ from felixresp.worker.consumer import Entry, receipt_of
 LENGTH = Struct("<I")
 FROZEN_S = 1.0  # A process whose watchdog is this late counts as frozen.
 SHUTDOWN = "shutdown"  # To a process: the drain has begun. Closing the socket ends it.
+CANCELLED, KILLED = -1, -2  # In the reply to a heartbeat.
 
 
 class Assignment(NamedTuple):
@@ -29,10 +31,15 @@ class Assignment(NamedTuple):
     since: float = 0  # When it got a slot, by ``time.monotonic``.
     took_s: float = 0  # Until ``error``.
     is_alone: bool = False  # It has a shared process to itself.
+    is_cancelled: bool = False  # So it must not start again.
 
     @property
     def id(self) -> str:
         return str(self.entry[0])
+
+    @property
+    def job_id(self) -> str:
+        return job_id_of(self.id, fields_of(self.entry[1]))
 
     @property
     def task(self) -> str:
@@ -82,8 +89,8 @@ class Isolate(NamedTuple):
 
 
 class Overdue(NamedTuple):
-    """The job is past its timeout. Unless it could be abandoned, only the end of the
-    process stops it."""
+    """The job is past its timeout, or killed. Unless it could be abandoned, only the
+    end of the process stops it."""
 
     slot: int
     stack: str
@@ -115,13 +122,14 @@ class Activity:
         cells = memoryview(mmap.mmap(descriptor, self.size(slots))).cast("d")
         self.tick = cells[:1]  # When the watchdog last ran.
         self.resident = cells[1:2]  # Bytes.
-        self.began = cells[2::3]  # By slot; 0 until the job has started.
-        self.timeout = cells[3::3]
-        self.has_loop = cells[4::3]  # 1 while the event loop is in the job's code.
+        self.began = cells[2::4]  # By slot; 0 until the job has started.
+        self.timeout = cells[3::4]
+        self.has_loop = cells[4::4]  # 1 while the event loop is in the job's code.
+        self.cancel = cells[5::4]  # The supervisor writes 0, CANCELLED or KILLED.
 
     @staticmethod
     def size(slots: int) -> int:
-        return 8 * (2 + 3 * slots)
+        return 8 * (2 + 4 * slots)
 
     def late_s(self, slot: int, now: float) -> float:
         """How far a started job is past its timeout."""

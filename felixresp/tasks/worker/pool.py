@@ -10,6 +10,7 @@ import asyncio
 import os
 import time
 from collections import deque
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property
 from typing import Protocol
@@ -35,6 +36,10 @@ class PoolListener(Protocol):
     def on_finished(self, job: Assignment, report: ipc.Finished) -> None: ...
 
     def nack(self, job: Assignment, *, has_begun: bool = False) -> None: ...
+
+    def on_cancelled(self, job: Assignment) -> None: ...
+
+    async def check_for_cancels(self, jobs: list[Assignment]) -> None: ...
 
     def on_free_slot(self) -> None: ...
 
@@ -89,6 +94,18 @@ class Pool:
             (self._to_isolate if is_suspect or is_timed else self._waiting).append(job)
         self._assign()
 
+    def cancel(self, stream: str, codes: Mapping[str, int]) -> None:
+        """Pass on a heartbeat's CANCELLED or KILLED, by entry ID."""
+        for process in self._shared + self._isolated:
+            for slot, job in process.jobs.items():
+                if job.stream == stream and job.id in codes:
+                    process.cancel(slot, kill=codes[job.id] == ipc.KILLED)
+        for waiting in self._waiting, self._to_isolate:
+            for job in list(waiting):
+                if job.stream == stream and job.id in codes:
+                    waiting.remove(job)
+                    self._drop_cancelled(job)
+
     def announce_shutdown(self) -> None:
         self._is_draining = True
         for _ in range(len(self._to_isolate)):  # Another worker can start them now.
@@ -114,6 +131,7 @@ class Pool:
         is_in_the_way = now - self._loaded_at > 2 * _FAILED_START_S
         for process in self._shared + self._isolated:
             process.check()
+            process.kill_if_only_stuck()
             if not process.has_loaded and now - process.began > limit_s:
                 process.kill()
             is_idle = process.is_ready and process.is_isolated and not process.jobs
@@ -154,6 +172,19 @@ class Pool:
         self.running -= 1
         self._listener.nack(job, has_begun=has_begun)
 
+    def _drop_cancelled(self, job: Assignment) -> None:
+        self.running -= 1
+        self._listener.on_cancelled(job)
+
+    def _isolate(self, job: Assignment, *, first: bool = False) -> None:
+        """Start a job again, in a process of its own."""
+        if job.is_cancelled:
+            self._drop_cancelled(job)
+        elif first:
+            self._to_isolate.appendleft(job)
+        else:
+            self._to_isolate.append(job)
+
     def _on_report(self, process: Process, report: ipc.Report) -> None:
         if isinstance(report, ipc.Finished):
             self.running -= 1
@@ -164,8 +195,8 @@ class Pool:
             process.failed[report.report.slot] = report.report
             return
         elif isinstance(report, ipc.Isolate):
-            self._to_isolate.append(process.release(report.slot))
-            self._timed_tasks.add(self._to_isolate[-1].task)
+            self._timed_tasks.add(process.jobs[report.slot].task)
+            self._isolate(process.release(report.slot))
         elif isinstance(report, ipc.Overdue) and report.is_abandoned:
             self._on_abandoned(process, report)
         elif isinstance(report, ipc.Overdue):
@@ -190,7 +221,7 @@ class Pool:
             self._finish_without_hooks(process, report.slot)
         else:
             note = f"It ignored its cancellation. Stack:\n{report.stack}"
-            self._to_isolate.append(process.timeout_of(report.slot, note))
+            self._isolate(process.timeout_of(report.slot, note))
             process.release(report.slot)
 
     def _finish_without_hooks(self, process: Process, slot: int) -> None:
@@ -210,14 +241,16 @@ class Pool:
             if job.error:  # A hook has ended the process too.
                 self._give_back(job)
             else:
-                self._to_isolate.appendleft(culprit)
+                self._isolate(culprit, first=True)
         elif self._is_closed.is_set():
             for slot, job in process.jobs.items():
                 self._give_back(job, has_begun=process.has_begun(slot))
-        elif process.jobs:
-            text = "starting the %d jobs of %s again, each alone"
-            log.warning(text, len(process.jobs), process)
-            self._to_isolate += process.jobs.values()
+        else:
+            if count := sum(not job.is_cancelled for job in process.jobs.values()):
+                text = "starting the %d jobs of %s again, each alone"
+                log.warning(text, count, process)
+            for job in process.jobs.values():
+                self._isolate(job)
         process.jobs.clear()
 
     # --- processes
@@ -254,6 +287,8 @@ class Pool:
 
     async def _follow(self, kind: list[Process], process: Process) -> None:
         how = await process.run()
+        if len(process.jobs) > 1 and not process.is_ending:  # They will start again.
+            await self._listener.check_for_cancels(list(process.jobs.values()))
         self._take_over(process, how)
         if not (process.is_ending or process.is_overdue):
             await self._after_crash(process, how)

@@ -22,6 +22,7 @@ KILLED = "Its process was killed."
 _MAIN = "from felixresp.tasks.worker.child import main; main()"
 _EXIT_S = 5.0  # For cancelled tasks, stop hooks and atexit functions.
 _UNEXPLAINED_S = 5.0
+_KILL_S = 5.0  # For a process to end a killed job by itself.
 
 
 class Process:
@@ -49,6 +50,8 @@ class Process:
         self._free = list(range(1 if is_isolated else options.concurrency))
         self._unsent: list[tuple[int, ipc.Assignment]] = []
         self._overdue: dict[int, str] = {}
+        # The slots of killed jobs, and from when only the process's end can stop each.
+        self._stuck_from: dict[int, float] = {}
 
     @property
     def free_slots(self) -> int:
@@ -87,6 +90,7 @@ class Process:
     def assign(self, job: ipc.Assignment) -> None:
         slot = self._free.pop()
         self.jobs[slot], self._activity.began[slot] = job, 0
+        self._activity.cancel[slot] = 0
         self._unsent.append((slot, job))
         self._is_lent = job.is_alone
         self._jobs_left -= 1
@@ -102,8 +106,17 @@ class Process:
     def release(self, slot: int) -> ipc.Assignment:
         self._free.append(slot)
         self.failed.pop(slot, None)
+        self._stuck_from.pop(slot, None)
         self.idle_since, self._is_lent = time.monotonic(), False
         return self.jobs.pop(slot)
+
+    def cancel(self, slot: int, *, kill: bool) -> None:
+        """Tell the job's watchdog that the job is cancelled."""
+        self.jobs[slot] = self.jobs[slot]._replace(is_cancelled=True)
+        if kill:
+            self._stuck_from.setdefault(slot, time.monotonic() + _KILL_S)
+        is_killed = slot in self._stuck_from
+        self._activity.cancel[slot] = ipc.KILLED if is_killed else ipc.CANCELLED
 
     def recycle(self, reason: str) -> None:
         if not self.is_recycled and self.is_ready:
@@ -156,6 +169,8 @@ class Process:
         return bool(self._overdue)
 
     def kill_overdue(self, slot: int, stack: str) -> None:
+        if slot in self._stuck_from:
+            self._stuck_from[slot] = 0
         # The job may have ended meanwhile, and its slot be in use again.
         has_begun = slot in self.jobs and self.has_begun(slot)
         if has_begun and self._activity.late_s(slot, time.monotonic()) > 0:
@@ -178,6 +193,19 @@ class Process:
         late = [slot for slot in begun if activity.late_s(slot, now) > patience_s]
         if late and (late == begun or any(activity.has_loop[slot] for slot in late)):
             self._overdue = dict.fromkeys(late, "A call into C was holding the GIL.")
+            self.kill()
+
+    def kill_if_only_stuck(self) -> None:
+        """End killed jobs with their process, once its other jobs have ended."""
+        now = time.monotonic()
+        stuck = sum(at <= now for at in self._stuck_from.values())
+        if not stuck or not self.is_ready or self.is_ending:
+            return
+        self.recycle(
+            "it is killed with a cancelled job, once its other jobs have ended"
+        )
+        if stuck == len(self.jobs):
+            self.is_ending = True
             self.kill()
 
     async def _start(self) -> asyncio.subprocess.Process:

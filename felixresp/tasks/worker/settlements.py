@@ -39,6 +39,7 @@ class Claim:
     first: Assignment
     latest: Assignment
     is_lost: bool = False
+    is_cancelled: bool = False
     commands: list[Command] = field(default_factory=list)  # Empty while it runs.
 
     @property
@@ -64,7 +65,7 @@ class Claim:
 
     def give_up_result(self) -> None:
         """As for any result that cannot be sent, the job becomes a dead letter."""
-        (_, key, record, *expiry), job = self.commands[0], self.first
+        (_, key, record, _, ttl_ms, *_), job = self.commands[0], self.first
         text = (
             f"the server hangs up on a result of {len(str(record))} characters: return"
             " less, or raise proto-max-bulk-len and client-query-buffer-limit"
@@ -73,7 +74,7 @@ class Claim:
         reason = Failure(SerializationError(text)).summary
         record = json.dumps({"status": JobStatus.FAILED, "error": reason})
         nack = nack_command(job.stream, GROUP, "FATAL", job.receipt)
-        self.commands[0] = "SET", key, record, *expiry, "NX"
+        self.commands[0] = "SET", key, record, "PX", ttl_ms, "NX"
         self.commands[-1] = *nack, "REASON", reason
         self.commands = [one for one in self.commands if one[0] != "DEL"]
 

@@ -114,12 +114,26 @@ class Supervisor:
     # --- the Pool's listener
 
     def on_finished(self, job: Assignment, report: Finished) -> None:
+        if report.outcome == "cancelled":  # A step may learn it before the heartbeat.
+            self._claims[job.stream].note_cancel(job)
         self._settle(job, report.commands, report.to_parent)
         if self._metrics:
             self._metrics.count(job, report)
 
     def nack(self, job: Assignment, *, has_begun: bool = False) -> None:
         self._settle(job, [self._claims[job.stream].nack(job, has_begun=has_begun)])
+
+    def on_cancelled(self, job: Assignment) -> None:
+        """Settle a cancelled job for which no process will report."""
+        log.info("job %r is cancelled, and its code has ended", job.job_id[:100])
+        self.nack(job)
+        if self._metrics:
+            self._metrics.count(job, Finished(0, [], job.task, "cancelled", None))
+
+    async def check_for_cancels(self, jobs: list[Assignment]) -> None:
+        beats = [self._claims[one].heartbeat() for one in {job.stream for job in jobs}]
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.gather(*beats), _SETTLE_S)
 
     def on_free_slot(self) -> None:
         self._poller.wake()
@@ -149,7 +163,12 @@ class Supervisor:
                 if stream in self._claims or self.is_stopping:
                     return
                 claims = self._claims[stream] = Claims(
-                    loops[name], client, self._name, stream, self._on_settled
+                    loops[name],
+                    client,
+                    self._name,
+                    stream,
+                    self._on_settled,
+                    on_cancels=self.pool.cancel,
                 )
                 background.append(tasks.create_task(claims.run()))
                 self._poller.add(stream)

@@ -1,6 +1,7 @@
 """Timeouts inside a process: end an ``async`` task, or ask to be killed.
 
-Time in which another job kept a task from running does not count against that task.
+Time in which another job kept a task from running does not count against that task. To
+kill a cancelled job is to let its timeout come at once.
 """
 
 from __future__ import annotations
@@ -24,7 +25,14 @@ from typing import Any
 
 from felixresp.system.memory import resident_bytes
 from felixresp.tasks.execution import Run, Settlement
-from felixresp.tasks.worker.ipc import FROZEN_S, Activity, Overdue, Recycle, Report
+from felixresp.tasks.worker.ipc import (
+    FROZEN_S,
+    KILLED,
+    Activity,
+    Overdue,
+    Recycle,
+    Report,
+)
 
 CLEANUP_S = 2.0  # For a cancelled task.
 _TICK_S = 0.1
@@ -53,17 +61,20 @@ class _Threads(ThreadPoolExecutor):
     def __init__(self, slots: int) -> None:
         usual = min(32, (os.cpu_count() or 1) + 4)
         super().__init__(usual + slots + _STUCK_MAX, "asyncio")
-        self._timed: dict[Future[Any], Run] = {}
+        self._runs: dict[Future[Any], Run] = {}
 
     def submit(self, function: Any, /, *args: Any, **kwargs: Any) -> Future[Any]:
         future = super().submit(function, *args, **kwargs)
-        if (timer := _own_timer.get(None)) and timer.run.timeout:
-            self._timed[future] = timer.run
-            future.add_done_callback(self._timed.pop)
+        if timer := _own_timer.get(None):
+            self._runs[future] = timer.run
+            future.add_done_callback(self._runs.pop)
         return future
 
+    def works_for(self, run: Run) -> bool:
+        return run in self._runs.copy().values()
+
     def stuck(self) -> int:
-        calls = self._timed.copy().items()
+        calls = self._runs.copy().items()
         return sum(run.is_timed_out and future.running() for future, run in calls)
 
 
@@ -130,6 +141,11 @@ class Watchdog:
             self._timers.pop(slot, None)
         return None
 
+    async def wait_for_threads(self, run: Run) -> None:
+        """Wait for the threads that an ``async`` job has left running."""
+        while self._threads.works_for(run):
+            await asyncio.sleep(_TICK_S)
+
     async def cancel_jobs(self) -> None:
         """At the end of a drain."""
         slots, end = set(), time.monotonic() + CLEANUP_S
@@ -159,6 +175,7 @@ class Watchdog:
             timers = list(self._timers.copy().values())
             self._postpone(timers, now, passed_s)
             for timer in timers:
+                self._note_cancel(timer, now)
                 if timer.due <= now:
                     timer.alarms, timer.due = timer.alarms + 1, now + CLEANUP_S
                     self._end(timer)
@@ -180,6 +197,15 @@ class Watchdog:
                 timer.due += passed_s
             elif passed_s > FROZEN_S:
                 timer.due += passed_s - FROZEN_S
+
+    def _note_cancel(self, timer: _Timer, now: float) -> None:
+        cancel = self._activity.cancel[timer.slot]
+        # The slot may have got another job meanwhile.
+        if not cancel or self._timers.get(timer.slot) is not timer:
+            return
+        timer.run.knows_of_cancel = True
+        if cancel == KILLED and not timer.alarms:
+            timer.run.is_killed, timer.due = True, now
 
     def _end(self, timer: _Timer) -> None:
         timer.run.is_timed_out = True

@@ -42,6 +42,8 @@ _OUTCOMES: Mapping[str, str] = {
     "reclaim": "Reclaimed by the worker",
     "removed": "Worker removed",
     "restart": "Server killed",
+    "cancel": "Cancelled",
+    "kill": "Kill requested",
     "seek": "Group repositioned",
     "copy": "Group copied",
 }

@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from felixresp.client.cancelling import RESULT_TTL_S, discard_all_steps
+from felixresp.client import cancelling
+from felixresp.client.cancelling import Failures
 from felixresp.client.errors import ReplyError
-from felixresp.client.job_format import job_id_at, job_id_of, store_result
+from felixresp.client.job_format import RESULT_TTL_S, job_id_at, job_id_of
 from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition_keys
-from felixresp.client.round_trips import Command, RoundTrips
-from felixresp.client.step_format import steps_key
+from felixresp.client.round_trips import RoundTrips
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.overview import Stream
 from felixresp.tools.queries.text_replies import as_bytes, as_text
@@ -27,8 +27,6 @@ APPLIES = {
     "cancel": ("scheduled", "waiting", "running", "retrying", "suspended"),
 }
 Fields = Sequence[tuple[bytes, bytes]]
-# What follows a change, such as storing results: for how many jobs it failed, and why.
-Failures = dict[str, tuple[int, str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,39 +82,9 @@ def end_cancelled(key: bytes, job: Job) -> RoundTrips[tuple[str, str] | None]:
     stream, job_id = as_text(key), task_job_id(job.id, job.fields)
     if not job_id:
         return None
-    has_steps = job.state == "suspended"
-    failures = yield from end_all_cancelled(
-        stream, [job_id], RESULT_TTL_S, has_steps=has_steps
-    )
-    return next(((part, error) for part, (_, error) in failures.items()), None)
-
-
-def end_all_cancelled(
-    stream: str, job_ids: Sequence[str], ttl_s: float, *, has_steps: bool = False
-) -> RoundTrips[Failures]:
-    """With a ``ttl_s`` of 0 no result is stored."""
-    if not job_ids:
-        return {}
-    stores = [s for j in job_ids for s in store_result(stream, j, ttl_s, "CANCELLED")]
-    *stored, with_steps = yield [
-        *stores,
-        ("EXISTS", *(steps_key(stream, job_id) for job_id in job_ids)),
-    ]
-    # A failure from before a redrive is replaced.
-    taken = [set_ for set_, reply in zip(stores, stored, strict=True) if reply is None]
-    results = yield [("GET", set_[1]) for set_ in taken]
-    again: list[Command] = []
-    for set_, old in zip(taken, results, strict=True):
-        if isinstance(old, str) and "SUCCESSFUL" not in old[:30]:
-            again += ("DELEX", set_[1], "IFEQ", old), set_
-    failures = failures_of("result", stored + (yield again)[1::2])
-    # Most jobs have no steps, and cancelling those needs no permission to look.
-    if has_steps or (isinstance(with_steps, int) and with_steps):
-        try:
-            yield from discard_all_steps(stream, job_ids)
-        except ReplyError as error:
-            return {"steps": (1 if has_steps else with_steps, str(error)), **failures}
-    return failures
+    deleted = cancelling.Deleted(job_id, as_text(job.id), job.state)
+    found = yield from cancelling.end_cancelled(stream, [deleted], RESULT_TTL_S)
+    return next(((part, error) for part, (_, error) in found.failures.items()), None)
 
 
 def failures_of(part: str, replies: Sequence[Any]) -> Failures:

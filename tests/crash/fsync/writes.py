@@ -150,6 +150,7 @@ both  | READ                                 | XACKADD $ g 1-1 $2 f v           
 both  | GROUP                                | XJOB ADD $ f v                            | XLEN $
 both  | GROUP                                | XJOB CANCEL $ g 1-1                       | XLEN $
 both  | READ                                 | XJOB REVOKE $ g 1-1                       | XLEN $
+lease | GROUP ; XGROUP CONFIG SET $ g durable-claims yes ; XPOLL $ g a CANCELLABLE ; XJOB REVOKE $ g 1-1 | XJOB KILL $ g 1-1 | XEXTEND $ g 1 IDS 1 1-1 CONSUMER a HEARTBEAT
 both  | XCRON SET $ c '0 0 29 2 *' FIELDS f v | XCRON RUN $ c                             | XLEN $
 both  | READ                                 | XACKDEL $ g IDS 1 1-1                     | XPENDING $ g
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -498,31 +499,45 @@ def test_a_job_is_cancelled_in_any_state(app, shop, worker, queues, state, by_id
 
 
 @pytest.mark.parametrize(
-    ("write", "status"),
+    "then",
     [
-        (lambda job: job.set_progress(1), JobStatus.CANCELLED),
-        (lambda job: job.step("b", int), JobStatus.CANCELLED),
-        (lambda job: job.sleep("b", 5), JobStatus.CANCELLED),
-        (lambda _: None, JobStatus.SUCCESSFUL),
+        lambda job, effect: effect(job.set_progress(1)),
+        lambda job, effect: job.step("b", effect, 1),
+        lambda job, effect: asyncio.run(job.astep("b", effect, 1)),
+        lambda job, effect: effect(job.sleep("b", 5)),
+        lambda *_: None,
     ],
 )
-def test_a_running_job_stops_at_its_next_write(app, worker, queues, write, status):
-    passed = []
+def test_a_cancelled_job_begins_no_step_and_stays_cancelled(app, worker, queues, then):
+    effects = []
 
     @app.task
     def flow() -> None:
         job = current_job()
         job.step("a", int)
         assert flow.get_result(job.id).cancel(any_state=True)
-        write(job)
-        passed.append(True)
+        then(job, lambda _: effects.append(True))
 
     job = flow.enqueue()
-    worker.run_until_empty()
+    assert not any(attempt.error for attempt in worker.run_until_empty())
     job.refresh()
 
-    assert (job.status, bool(passed)) == (status, status is JobStatus.SUCCESSFUL)
+    assert (job.status, effects) == (JobStatus.CANCELLED, [])
     assert queues.step_keys() == []
+    assert queues.call("XPENDING", "default", "workers")[0] == 0
+
+
+def test_a_new_job_with_a_cancelled_jobs_id_gets_its_result(app, worker, queues):
+    @app.task
+    def flow(cancels: bool) -> int:
+        return int(cancels and flow.get_result("order-17").cancel(any_state=True))
+
+    for args, status in ("[true]", "CANCELLED"), ("[false]", "SUCCESSFUL"):
+        fields = "task", flow.name, "id", "order-17", "args", args
+        queues.call("XADD", "default", "*", *fields)
+        worker.run_until_empty()
+
+        assert flow.get_result("order-17").status == status
 
 
 def test_a_cancel_amid_the_fan_out_leaves_no_child(app, shop, worker, queues):
@@ -551,4 +566,4 @@ def test_children_are_cancelled_in_few_transactions(app, shop, worker, queues):
     assert job.cancel(any_state=True)
     assert [queues.call("XLEN", one) for one in shop.part.queue.streams] == [0, 0]
     assert len(queues.call("KEYS", "*parts*:result:*")) == 300
-    assert re.search("cmdstat_exec:calls=[45],", queues.call("INFO", "commandstats"))
+    assert re.search("cmdstat_exec:calls=(8|10),", queues.call("INFO", "commandstats"))

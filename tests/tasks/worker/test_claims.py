@@ -19,7 +19,7 @@ def test_keys_hold_in_a_stream_that_another_producer_has_recreated(app, client):
     async def main():
         pool = Client(app.url, is_stopping=lambda: False)
         reconcile_loop = ReconcileLoop(app, pool, "me", app.queue("mail"), print)
-        claims = Claims(reconcile_loop, pool, "me", "mail", print)
+        claims = Claims(reconcile_loop, pool, "me", "mail", print, on_cancels=print)
         await claims.poll(10, block=False)
         client.flushall()  # While the worker is busy, and so does not poll.
         first, _ = (client.xadd("mail", {"task": "a", "key": "ann"}) for _ in "12")

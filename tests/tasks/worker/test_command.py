@@ -85,7 +85,9 @@ def test_a_drain_finishes_what_it_can_and_gives_back_the_rest(start, client, tmp
 
 @pytest.mark.slow
 def test_a_frozen_process_keeps_its_claim_and_ends_with_its_parent(start, client):
-    worker = start(before="import felixresp.tasks.worker.claims as c; c.RENEW_S = 0.05")
+    worker = start(
+        before="import felixresp.tasks.worker.claims as c; c.HEARTBEAT_S = 0.05"
+    )
     sample.freeze.enqueue()
     (pid,) = worker.pids("frozen")
 

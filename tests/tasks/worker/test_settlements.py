@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from felixresp.client.job_format import store_result
-from felixresp.tasks import JobFailed, JobStatus
+from felixresp.client.job_format import store_success
+from felixresp.tasks import JobFailed
 from felixresp.tasks.worker.claims import Claims
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
@@ -37,7 +37,9 @@ async def holding(app, count):
         app.server.call("XADD", "default", f"1-{number}", "task", "a")
     pool = Client(app.url, is_stopping=lambda: False)
     reconcile_loop = ReconcileLoop(app, pool, "me", app.queue("default"), print)
-    claims = Claims(reconcile_loop, pool, "me", "default", lambda *_: None)
+    claims = Claims(
+        reconcile_loop, pool, "me", "default", lambda *_: None, on_cancels=print
+    )
     running = asyncio.create_task(claims.run())
     try:
         async with asyncio.timeout(WAIT_S):
@@ -50,7 +52,7 @@ async def holding(app, count):
 
 def succeed(claims, job, size, ttl_s=60):
     text = f'"{"x" * size}"'
-    result = store_result("default", job.id, ttl_s, JobStatus.SUCCESSFUL, text)
+    result = store_success("default", job.id, ttl_s, text, job.id)
     claims.settle(job, [*result, ("XACK", "default", "workers", job.id)])
 
 

@@ -356,13 +356,13 @@ def test_a_signal_ends_an_action_after_its_batch(
 ):
     before = signal.signal(signum, lambda *_: None)  # A background job ignores some.
     request.addfinalizer(lambda: signal.signal(signum, before))
-    end = action.end_all_cancelled
+    end = action.end_cancelled
 
     def interrupted(*args):
         signal.raise_signal(signum)
         return end(*args)
 
-    monkeypatch.setattr(action, "end_all_cancelled", interrupted)
+    monkeypatch.setattr(action, "end_cancelled", interrupted)
 
     text = call("jobs cancel shop --task send_all --yes", status=1)
 

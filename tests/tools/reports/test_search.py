@@ -5,7 +5,7 @@ from uuid import uuid4
 
 import pytest
 
-from felixresp.client.job_format import job_id_at, result_key, store_result
+from felixresp.client.job_format import job_id_at, result_key
 from felixresp.tools.web.pages import search
 
 
@@ -35,7 +35,8 @@ def test_a_job_leads_to_its_page(reader, call, mail):
 @pytest.mark.usefixtures("mail")
 def test_a_finished_job_has_its_result(reader, call, redis, status, text, shown):
     id_ = job_id_at(1_798_000_000_000)
-    redis.execute_command(*store_result("mail", id_, 60, status, text)[0])
+    member = "return_value" if status == "SUCCESSFUL" else "error"
+    redis.set(result_key("mail", id_), f'{{"status":"{status}","{member}":{text}}}')
     page = reader.get(f"/search?q={id_}")
 
     assert shown in page.text

@@ -52,7 +52,11 @@ def test_cancelling_has_the_effects_of_the_task_api(reader, call, redis, server)
             result_key("albums", JOB_ID), '{"status":"FAILED","error":"redriven"}'
         )
         cancel()
-        read = {"string": redis.get, "stream": redis.xlen, "hash": redis.hlen}
+        read = {
+            "string": lambda key: redis.get(key).replace(id_, "ID"),
+            "stream": redis.xlen,
+            "hash": redis.hlen,
+        }
         return {key: read[redis.type(key)](key) for key in redis.scan_iter()}
 
     wanted = effects(lambda: album.get_result(JOB_ID).cancel(any_state=True))

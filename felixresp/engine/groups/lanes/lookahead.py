@@ -12,6 +12,7 @@ from typing import Final
 from felixresp.engine.changes import ReadAhead
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.applying import apply_read_ahead
+from felixresp.engine.groups.cancelling import kept_key
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import key_of, priority_of
 from felixresp.engine.groups.lanes.lanes import ENTRY_BYTES, QUEUE_BYTES, Lanes
@@ -85,8 +86,10 @@ def _read_pending(limits: DeliveryLimits, lanes: Lanes, ids: list[EntryID]) -> N
     for id_ in ids:
         lanes.unknown.popleft()
         if id_ in group.pending and id_ not in lanes.flying and id_ not in lanes.owing:
-            entry, key = group.stream.entry(id_), b""
-            if entry is not None:
+            entry = group.stream.entry(id_)
+            if entry is None:
+                key = kept_key(group, id_)
+            else:
                 key = key_of(entry, limits.key_field)
                 if priority := priority_of(entry, limits.priority_field):
                     lanes.priorities[id_] = priority

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from itertools import groupby, islice
 from operator import attrgetter
 from typing import Any
 
-from felixresp.client.cancelling import RESULT_TTL_S
+from felixresp.client.cancelling import Deleted, Failures, end_cancelled
 from felixresp.client.errors import ReplyError
-from felixresp.client.job_format import job_id_of, store_result
+from felixresp.client.job_format import RESULT_TTL_S, job_id_of, store_failure
 from felixresp.client.round_trips import RoundTrips, fields_of
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report, send_reports
 from felixresp.tools.queries.bulk.survey import Selection
-from felixresp.tools.queries.jobs import Failures, end_all_cancelled, failures_of
+from felixresp.tools.queries.jobs import failures_of
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 STATES = "retrying", "scheduled"
@@ -95,7 +94,8 @@ class Action:
         elif jobs:
             self._fail({"result": (len(jobs), _NO_ROOM)})
         if self.change == "cancel":
-            return (yield from end_all_cancelled(stream, [j[0] for j in jobs], ttl_s))
+            deleted = [Deleted(job_id) for job_id, _, _ in jobs]
+            return (yield from end_cancelled(stream, deleted, ttl_s)).failures
         return (yield from _end_dead(stream, jobs, ttl_s))
 
     def _fail(self, failures: Failures) -> None:
@@ -110,7 +110,7 @@ def _end_dead(
     stores, reports = [], []
     for job_id, raw, text in jobs:
         reason = as_bytes(raw).decode(errors="replace")
-        stores += store_result(stream, job_id, ttl_s, "FAILED", json.dumps(reason))
+        stores += store_failure(stream, job_id, ttl_s, reason)
         if text and (parent := Parent.read(text)):
             reports.append(Report(parent, error_record(reason)))
     failures = failures_of("result", (yield stores))

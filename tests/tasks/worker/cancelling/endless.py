@@ -1,0 +1,83 @@
+"""Tasks that run until they are killed. Each holds a lock for as long as it runs."""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import fcntl
+import os
+import time
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from felixresp.tasks import App, JobFailed, current_job
+from tests.tasks.worker import sample
+
+app = App()
+wait_for = app.task(name="wait_for")(sample.wait_for.func)
+
+
+@app.on_failure
+def note_failure(*_) -> None:
+    Path("failed").touch()
+
+
+@contextmanager
+def _locked(name):
+    with Path(name).open("a") as file:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        print(os.getpid(), file=file, flush=True)
+        yield
+
+
+def _sleep(name: str) -> None:
+    with _locked(name):
+        time.sleep(1000)
+
+
+shared = app.task(name="shared")(_sleep)
+isolated = app.task(name="isolated", timeout=1000)(_sleep)
+
+
+@app.task(timeout=1000)
+def in_c(name: str) -> None:
+    with _locked(name):
+        ctypes.PyDLL(None).sleep(1000)
+
+
+@app.task
+async def awaiting(name: str) -> None:
+    with _locked(name):
+        await asyncio.sleep(1000)
+
+
+@app.task
+async def blocking(name: str) -> None:
+    _sleep(name)
+
+
+@app.task
+async def in_thread(name: str) -> None:
+    await asyncio.to_thread(_sleep, name)
+
+
+@app.task
+async def stubborn(name: str) -> None:
+    with _locked(name):  # An abandoned job would never release it.
+        pass
+    while True:
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(1000)
+
+
+@app.task(max_attempts=1)
+def is_alone(name: str) -> bool:
+    with _locked(name):
+        return True
+
+
+@app.task
+def has_failed_child(name: str) -> bool:
+    calls = [wait_for.prepare(name)]
+    (outcome,) = current_job().gather("child", calls, return_exceptions=True)
+    return isinstance(outcome, JobFailed)

@@ -1,0 +1,110 @@
+"""Cancelling and killing jobs that a worker is running."""
+
+from __future__ import annotations
+
+import os
+import signal
+
+import pytest
+
+from felixresp.tasks import JobStatus
+from tests.support.waiting import WAIT_S, until
+from tests.tasks.worker.cancelling import endless
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def worker(start, server):
+    endless.app.url = server.url
+    yield start("--concurrency=20", app=endless.__name__)
+    endless.app.close()
+
+
+def entry_ids(state):
+    scan = "XJOB", "SCAN", "default", "workers", state, 0, "JUSTID"
+    return endless.app.server.call(*scan)[1]
+
+
+def status(job):
+    return job.task.get_result(job.id).status
+
+
+def kill(worker, tasks):
+    """Return the killed jobs, and the next job of the key of each."""
+    jobs, successors = [], []
+    for task in tasks:
+        jobs.append(task.using(key=task.name).enqueue(task.name))
+        successors.append(endless.is_alone.using(key=task.name).enqueue(task.name))
+        worker.pids(task.name)
+    assert all(job.cancel(any_state=True) for job in jobs)
+    for id_ in entry_ids("cancelling"):
+        assert endless.app.server.call("XJOB", "KILL", "default", "workers", id_)
+    return jobs, successors
+
+
+def test_a_cancelled_job_keeps_its_key_and_stays_cancelled(worker, tmp_path):
+    first, second = (endless.wait_for.using(key="k").enqueue(name) for name in "ab")
+    worker.pids("a.began")
+
+    assert first.cancel(any_state=True)
+    assert status(first) is JobStatus.CANCELLED
+    assert endless.is_alone.enqueue("later").result(WAIT_S)
+    assert len(entry_ids("cancelling")) == len(entry_ids("waiting")) == 1
+    for name in "ab":
+        (tmp_path / name).touch()
+
+    assert second.result(WAIT_S) == 1
+    assert status(first) is JobStatus.CANCELLED
+    assert "is lost" not in worker.log
+
+
+def test_a_kill_ends_the_code_and_spares_the_neighbour(worker, tmp_path):
+    beside = endless.wait_for.enqueue("end")
+    worker.pids("end.began")
+    tasks = endless.isolated, endless.in_c, endless.awaiting, endless.stubborn
+
+    jobs, successors = kill(worker, [*tasks, endless.blocking])
+
+    assert all(job.result(WAIT_S) for job in successors)
+    (tmp_path / "end").touch()
+    assert beside.result(WAIT_S) == len(worker.pids("end.began")) == 1
+    assert set(map(status, jobs)) == {JobStatus.CANCELLED}
+    assert not (tmp_path / "failed").exists()
+
+
+def test_a_thread_is_killed_when_its_neighbours_have_ended(worker, tmp_path):
+    beside = endless.wait_for.enqueue("end")
+    worker.pids("end.began")
+
+    _, successors = kill(worker, [endless.shared, endless.in_thread])
+
+    until(lambda: "recycling" in worker.log)
+    assert endless.is_alone.enqueue("later").result(WAIT_S)
+    assert len(entry_ids("cancelling")) == 2
+    (tmp_path / "end").touch()
+    assert all(job.result(WAIT_S) for job in successors)
+    assert beside.result(WAIT_S) == len(worker.pids("end.began")) == 1
+
+
+def test_a_crash_does_not_start_a_cancelled_job_again(worker, tmp_path):
+    cancelled, beside = map(endless.wait_for.enqueue, "ab")
+    (pid,) = {*worker.pids("a.began"), *worker.pids("b.began")}
+
+    cancelled.cancel(any_state=True)
+    os.kill(pid, signal.SIGKILL)
+    until(lambda: not entry_ids("cancelling"))
+    (tmp_path / "b").touch()
+
+    assert beside.result(WAIT_S) == len(worker.pids("a.began")) == 1
+
+
+def test_a_parent_goes_on_while_its_child_is_cancelling(worker, client):
+    parent = endless.has_failed_child.enqueue("a")
+    worker.pids("a.began")
+    ((_, fields),) = client.xrevrange("default", count=1)
+
+    assert endless.wait_for.get_result(fields["id"]).cancel(any_state=True)
+
+    assert parent.result(WAIT_S) is True
+    assert len(entry_ids("cancelling")) == 1
