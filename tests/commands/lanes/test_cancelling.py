@@ -109,7 +109,7 @@ def test_reports_name_the_cancelling_job(jobs):
     assert jobs.show("XJOB SCAN s g RUNNING 0") == ["0", []]
     history = map(as_dict, jobs.explain(1)["history"])
     ends = [(one["ended"], one["reason"]) for one in history]
-    assert ends == [("cancel", ""), ("kill", "")]
+    assert ends == [("cancel", ""), ("kill", ""), ("standing", "")]
 
 
 def test_a_heartbeat_writes_only_when_the_claim_needs_it(jobs):
