@@ -10,8 +10,13 @@ from argparse import Namespace
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.jobs.change_many import add_selection, change_matching, dead_letter
+from felixresp.cli.jobs.filters import (
+    read_filter,
+    refuse_empty_filters,
+    refuse_empty_ids,
+)
 from felixresp.cli.jobs.listing import job_table
-from felixresp.cli.jobs.lookup import add_queue, find_job, find_queue, read_filter
+from felixresp.cli.jobs.lookup import add_queue, find_queue, named_job
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
@@ -52,16 +57,18 @@ def add_parsers(commands: Subparsers) -> None:
 
 
 def _run(server: Client, args: Namespace) -> int:
+    refuse_empty_filters(args)
     is_many = bool(args.all or read_filter(args))
     if args.id is None and not is_many:  # The group was left out.
         args.group, args.id = None, args.group
+    refuse_empty_ids(args.id)
     if is_many == (args.id is not None) or (args.limit is not None and not is_many):
         msg = "name one job, or else select jobs: by --task, --pattern, --text or --all"
         raise FatalError(msg)
     queue, change = find_queue(server, args), args.change
     if is_many:
         return change_matching(server, queue, args)
-    job = find_job(server, queue, os.fsencode(args.id))
+    job = named_job(server, queue, os.fsencode(args.id))
     if change == "dead-letter":
         return dead_letter(server, queue, job, args)
     wording = CHANGES[change]

@@ -8,7 +8,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from felixresp.cli.admin.confirmation import confirmed
-from felixresp.cli.jobs.lookup import Queue, add_filters, read_filter
+from felixresp.cli.jobs.filters import (
+    add_filters,
+    read_filter,
+)
+from felixresp.cli.jobs.lookup import Queue
 from felixresp.cli.jobs.summary import complete
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal

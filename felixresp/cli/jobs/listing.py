@@ -8,14 +8,11 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.cli.admin.entry import show_entry
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.jobs.lookup import (
+from felixresp.cli.jobs.filters import (
     add_filters,
-    add_job,
-    add_queue,
-    find_job,
-    find_queue,
     read_filter,
 )
+from felixresp.cli.jobs.lookup import add_job, add_queue, find_queue, named_job
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
@@ -84,7 +81,7 @@ def _list(server: Client, args: Namespace) -> int:
         scan = QueueScan(queue.keys, queue.group, states, filter_, args.count + 1)
         try:
             while not scan.is_done:
-                scan.take(server.ask(*scan.request()))
+                server.run(scan.step())
         except ReplyError as error:  # Before 0.4.0 no job is suspended.
             if "suspended" not in states or str(error) != "syntax error":
                 raise
@@ -127,7 +124,7 @@ def job_table(terminal: Terminal, jobs: Sequence[Job], now: int) -> Iterator[str
 
 def _show(server: Client, args: Namespace) -> int:
     queue = find_queue(server, args)
-    job = find_job(server, queue, os.fsencode(args.id))
+    job = named_job(server, queue, os.fsencode(args.id))
     if args.json:
         steps = server.run(read_steps(job.key, job.id, job.fields))
         print(json_line(job, steps=steps))

@@ -3,22 +3,18 @@
 from __future__ import annotations
 
 import os
-import re
 from argparse import ArgumentParser, Namespace
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 
+from felixresp.client.cancelling import UNFINISHED
 from felixresp.client.errors import FatalError
-from felixresp.client.reply_maps import read_map
 from felixresp.tools.display.escaping import printable
-from felixresp.tools.queries.bulk.listing import QueueScan
 from felixresp.tools.queries.connection import Client, checked
-from felixresp.tools.queries.jobs import EVERYWHERE, Filter, Job, with_group
+from felixresp.tools.queries.finding import AmbiguousID, find_job
+from felixresp.tools.queries.jobs import Job, with_group
 from felixresp.tools.queries.overview import Stream
 from felixresp.tools.queries.queues import read_streams, stream_requests
-
-_ENTRY_ID = re.compile(rb"[0-9]{1,19}-[0-9]{1,19}")
-_CANDIDATES = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,29 +47,6 @@ def add_job(parser: ArgumentParser) -> None:
     parser.add_argument("id", help="the job's entry ID or ticket, or its own ID")
 
 
-def add_filters(parser: ArgumentParser) -> None:
-    parser.add_argument("--task", metavar="NAME", help="only jobs of this task")
-    parser.add_argument(
-        "--pattern",
-        metavar="ID",
-        help="only retrying jobs whose reason has this pattern, from jobs summary",
-    )
-    parser.add_argument(
-        "--text",
-        default="",
-        help="only jobs with this text in a field, such as a task's name, an argument"
-        " or the job's own ID; with --state retrying or suspended also in the reason",
-    )
-
-
-def read_filter(args: Namespace) -> Filter:
-    task, pattern = (
-        None if text is None else os.fsencode(text)
-        for text in (args.task, args.pattern)
-    )
-    return Filter(os.fsencode(args.text), task, pattern)
-
-
 def find_streams(server: Client, key: bytes) -> tuple[Sequence[Stream], int]:
     """Return the queue's streams and the server's time."""
     try:
@@ -96,29 +69,17 @@ def find_queue(server: Client, args: Namespace) -> Queue:
     return Queue(key, with_group(streams, group), group, now)
 
 
-def find_job(server: Client, queue: Queue, id_: bytes) -> Job:
-    """Look for an entry ID or ticket, and then for a job with this ``id`` field."""
-    if _ENTRY_ID.fullmatch(id_):
-        jobs = [job for key in queue.keys if (job := _get(server, queue, key, id_))]
-        if len(jobs) > 1 and jobs[0].key != queue.key:
-            keys = ", ".join(printable(job.key) for job in jobs)
-            msg = f"several partitions have a job {printable(id_)}; name one: {keys}"
-            raise FatalError(msg)
-        if jobs:
-            return jobs[0]
-    scan = QueueScan(queue.keys, queue.group, EVERYWHERE, Filter(id_), _CANDIDATES)
-    while id_ and scan.cursor:
-        scan.take(server.ask(*scan.request()))
-        while scan.jobs:
-            found = scan.jobs.pop(0)
-            if found.field(b"id") == id_ and (
-                job := _get(server, queue, found.key, found.id)
-            ):
-                return job
-    msg = f"{queue.name} has no job {printable(id_)}; it may be finished"
-    raise FatalError(msg)
-
-
-def _get(server: Client, queue: Queue, key: bytes, id_: bytes) -> Job | None:
-    row = server.ask("XJOB", "GET", key, queue.group, id_)
-    return replace(read_map(Job, row), key=key) if row else None
+def named_job(
+    server: Client, queue: Queue, id_: bytes, prefer: Collection[str] = UNFINISHED
+) -> Job:
+    """Return the job that a command line names, or raise FatalError."""
+    try:
+        job = server.run(find_job(queue.keys, queue.group, id_, prefer))
+    except AmbiguousID as error:
+        keys = ", ".join(printable(job.key) for job in error.jobs)
+        msg = f"several partitions have a job {printable(id_)}; name one: {keys}"
+        raise FatalError(msg) from None
+    if job is None:
+        msg = f"{queue.name} has no job {printable(id_)}; it may be finished"
+        raise FatalError(msg)
+    return job

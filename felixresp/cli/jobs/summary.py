@@ -5,7 +5,11 @@ from __future__ import annotations
 from argparse import Namespace
 
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.jobs.lookup import add_filters, add_queue, find_queue, read_filter
+from felixresp.cli.jobs.filters import (
+    add_filters,
+    read_filter,
+)
+from felixresp.cli.jobs.lookup import add_queue, find_queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
@@ -44,7 +48,7 @@ def add_parser(commands: Subparsers) -> None:
 def complete(server: Client, survey: Survey) -> None:
     terminal = Terminal()
     while not survey.is_done:
-        survey.take(server.ask(*survey.request()))
+        server.run(survey.step())
         terminal.show_progress(f"{number(survey.count)} counted")
     terminal.show_progress("")
 

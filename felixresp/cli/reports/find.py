@@ -49,7 +49,7 @@ def run(argv: Sequence[str]) -> int:
 def _run(server: Client, args: Namespace) -> int:
     search = JobSearch(os.fsencode(args.id), _COUNT)
     while not search.is_done:
-        search.take(server.ask(*search.request()))
+        server.run(search.step())
     if args.json:
         results = [asdict(one) | {"status": one.status} for one in search.results]
         found = {"jobs": search.jobs, "results": results}

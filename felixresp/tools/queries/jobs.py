@@ -64,6 +64,13 @@ class Job:
     def field(self, name: bytes) -> bytes:
         return next((value for each, value in self.fields if each == name), b"")
 
+    @property
+    def own_id(self) -> bytes:
+        """The ID that the job's code, logs and results know it by."""
+        first = {as_text(name): as_text(value) for name, value in reversed(self.fields)}
+        own_id: bytes = as_bytes(job_id_of(as_text(self.id), first))
+        return own_id
+
 
 def task_job_id(entry_id: bytes, fields: Fields) -> str:
     """The job's own ID; empty if it is no task job."""

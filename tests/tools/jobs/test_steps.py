@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from felixresp.client import round_trips
 from felixresp.tools.queries import steps
-from felixresp.tools.queries.bulk.listing import QueueScan
+from felixresp.tools.queries.bulk import listing
 from tests.tools.jobs.joins import JOB_ID, KEY, OUTCOMES, STEP, WAITS, suspended_parent
 
 GUIDE = Path(__file__).parents[3] / "docs" / "operate" / "dashboard.md"
@@ -61,12 +62,11 @@ def test_a_redriven_job_that_waits_is_not_called_finished(call, reader, redis, f
 
 @pytest.mark.usefixtures("mail")
 def test_a_server_that_lacks_the_state_has_no_such_jobs(call, monkeypatch):
-    request = QueueScan.request
+    def with_unknown_state(request):
+        words = ("other" if word == "suspended" else word for word in request)
+        return round_trips.ask(tuple(words))
 
-    def unknown_state(scan):
-        return ["other" if word == "suspended" else word for word in request(scan)]
-
-    monkeypatch.setattr(QueueScan, "request", unknown_state)
+    monkeypatch.setattr(listing, "ask", with_unknown_state)
 
     assert len(call("jobs list mail --json").splitlines()) == 4
 

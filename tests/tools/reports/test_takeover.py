@@ -3,6 +3,7 @@
 import pytest
 from redis import Redis
 
+from felixresp.client.round_trips import run_trips
 from felixresp.tools.queries.reports.cron import read_cron_page
 from felixresp.tools.queries.reports.search import JobSearch
 from felixresp.tools.queries.reports.workers import read_workers
@@ -32,7 +33,7 @@ def schedule(ask):
 def states(ask, id_):
     search = JobSearch(id_, 10)
     while not search.is_done:
-        search.take(ask(*search.request()))
+        run_trips(search.step(), lambda sent: [ask(*one) for one in sent])
     return [one.job.state for one in search.jobs]
 
 

@@ -7,16 +7,17 @@ from dataclasses import replace
 from typing import Any
 
 from felixresp.client.reply_maps import read_map
-from felixresp.tools.queries.connection import Request
+from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.tools.queries.jobs import Filter, Job
+from felixresp.tools.queries.text_replies import as_bytes
 
 _COUNT_MAX = 1000
 _DUE_SHIFT = 136  # A cursor of the scheduled jobs begins with a due time.
 
 
 class QueueScan:
-    """About ``count`` jobs of these states, one state after the other. Send
-    ``request()`` and pass its reply to ``take()``, until ``is_done``.
+    """About ``count`` jobs of these states, one state after the other. Run
+    ``step()`` until ``is_done``.
 
     The streams are merged by ID, or by due time. With a filter they follow one another
     instead, as each may be searched for long.
@@ -52,14 +53,16 @@ class QueueScan:
     def is_done(self) -> bool:
         return not self._states or len(self.jobs) >= self._count
 
-    def request(self) -> Request:
+    def step(self) -> RoundTrips[None]:
         shares = 1 if self._filter else len(self._cursors)
         count = min(max((self._count - len(self.jobs)) // shares, 1), _COUNT_MAX)
         target = self._keys[self._next], self._group, self._states[0]
         options = "COUNT", count, *self._filter.options()
-        return "XJOB", "SCAN", *target, f"{self._cursors[self._next]:x}", *options
+        cursor = f"{self._cursors[self._next]:x}"
+        (reply,) = yield from ask(("XJOB", "SCAN", *target, cursor, *options))
+        self._merge(as_bytes(reply))
 
-    def take(self, reply: Any) -> None:
+    def _merge(self, reply: Any) -> None:
         at = self._next
         for row in reply[1]:
             job = replace(read_map(Job, row), key=self._keys[at])

@@ -8,9 +8,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from felixresp.client.reply_maps import read_map
-from felixresp.tools.queries.connection import Arg, Request
+from felixresp.client.round_trips import RoundTrips, ask
+from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.details import Reason
 from felixresp.tools.queries.jobs import Filter
+from felixresp.tools.queries.text_replies import as_bytes
 
 GROUPS_MAX = 2000
 SELECTION_MAX = 2_000_000
@@ -25,7 +27,7 @@ class Group(Reason):
 
 
 class Survey:
-    """Send ``request()`` and pass its reply to ``take()``, until ``is_done``."""
+    """Reads all matching jobs. Run ``step()`` until ``is_done``."""
 
     options: Sequence[Arg] = ()
 
@@ -40,13 +42,11 @@ class Survey:
     def is_done(self) -> bool:
         return not self._cursors
 
-    def request(self) -> Request:
+    def step(self) -> RoundTrips[None]:
         key, cursor = next(iter(self._cursors.items()))
         options = *self.filter.options(), *self.options
-        return "XJOB", "SCAN", key, self.group, self.state, cursor, *options
-
-    def take(self, reply: Any) -> None:
-        key = next(iter(self._cursors))
+        request = "XJOB", "SCAN", key, self.group, self.state, cursor, *options
+        (reply,) = as_bytes((yield from ask(request)))
         del self._cursors[key]
         if reply[0] != b"0":  # The streams take turns, so a part is a fair sample.
             self._cursors[key] = reply[0]

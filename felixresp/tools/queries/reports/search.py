@@ -6,10 +6,9 @@ import json
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any
 
 from felixresp.client.reply_maps import named, read_map
-from felixresp.tools.queries.connection import Request
+from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.text_replies import as_bytes
 
@@ -63,7 +62,7 @@ class _Reply:
 
 
 class JobSearch:
-    """Send ``request()`` and pass its reply to ``take()``, until ``is_done``."""
+    """Searches all queues for an ID. Run ``step()`` until ``is_done``."""
 
     def __init__(
         self, id_: bytes, count: int, cursor: str = "", key: bytes | None = None
@@ -94,10 +93,8 @@ class JobSearch:
         is_full = len(self._jobs) + len(self._results) >= self._count
         return is_full or self._pass == _END or not self.cursor
 
-    def request(self) -> Request:
-        return "XFIND", self._id, self._cursor
-
-    def take(self, reply: Any) -> None:
+    def step(self) -> RoundTrips[None]:
+        (reply,) = as_bytes((yield from ask(("XFIND", self._id, self._cursor))))
         found = read_map(_Reply, reply)
         self.now, self.shards_down = found.now, found.shards_down
         self._cursor, self._pass = found.cursor, named(reply)["pass"]

@@ -58,7 +58,7 @@ class _Plan:
         selection = self.action.selection
         try:
             while not (selection.is_done or self.action.is_stopped):
-                selection.take(await server.ask(*selection.request()))
+                await server.run(selection.step())
         except (ReplyError, SignedOut, Unreachable) as error:
             self.error = bulk.explained(str(error) or "the server did not reply")
 

@@ -15,7 +15,7 @@ from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.details import Attempt, Description, EntryStory, Letter
 from felixresp.tools.queries.overview import exactly, read_overview
 from felixresp.tools.queries.steps import read_steps
-from felixresp.tools.web.pages.jobs import find_job, find_queue
+from felixresp.tools.web.pages.jobs import find_queue, named_job
 from felixresp.tools.web.visit import Message, Page, Redirect, Visit
 from felixresp.tools.web.widgets.field_values import Value, read_value
 
@@ -40,9 +40,9 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
     try:
         story = read_map(EntryStory, await visit.ask("XEXPLAIN", *target, id_))
     except ReplyError as error:
-        if not str(error).startswith("NOGROUP"):
+        if not str(error).startswith(("NOGROUP", "Invalid stream ID")):
             raise
-        return await _in_a_partition(visit, error)
+        return await _find_entry(visit, error)
     group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
     letter = await _letter(visit, target, id_) if story.state == "dead" else None
     attempts_max = int(group.settings.get("max-attempts", 0))
@@ -69,12 +69,12 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
     return Page("jobs/entry.html", context, now)
 
 
-async def _in_a_partition(visit: Visit, error: ReplyError) -> Redirect | Message:
-    """The link may have a queue's name, or no group."""
+async def _find_entry(visit: Visit, error: ReplyError) -> Redirect | Message:
+    """Redirect a link that has a queue's name, a job's own ID, or no group."""
     queue = await find_queue(visit)
-    job = await find_job(visit, queue) if queue.name is not None else None
+    job = await named_job(visit, queue) if queue.name is not None else None
     if job is None:
-        if len(queue.keys) == 1:
+        if len(queue.keys) == 1 and str(error).startswith("NOGROUP"):
             raise error
         return Message(404, "No such job", "It is finished, or was cancelled.")
     if isinstance(job, Message):

@@ -11,7 +11,7 @@ from felixresp.tools.display.jobs import CHANGES, NOT_ENDED, content, effect, pr
 from felixresp.tools.queries.jobs import APPLIES, Job, end_cancelled, subcommand
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.pages.change import NO_REPLY, refusal
-from felixresp.tools.web.pages.jobs import Queue, find_job, find_queue
+from felixresp.tools.web.pages.jobs import Queue, find_queue, named_job
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 _UNCHANGED = "Nothing was changed."
@@ -85,7 +85,7 @@ async def _changeable(visit: Visit, queue: Queue) -> Job | Redirect | Message:
     do = visit.text("do")
     if do not in CHANGES:
         raise ValueError(do)
-    job = await find_job(visit, queue)
+    job = await named_job(visit, queue)
     if isinstance(job, Message) or (job is not None and job.state in APPLIES[do]):
         return job
     text = "The job has come due, is finished or was cancelled."

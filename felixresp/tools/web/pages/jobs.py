@@ -15,6 +15,7 @@ from felixresp.tools.queries.bulk import action
 from felixresp.tools.queries.bulk.listing import QueueScan
 from felixresp.tools.queries.bulk.survey import Group, Summary
 from felixresp.tools.queries.details import Description
+from felixresp.tools.queries.finding import AmbiguousID, find_job
 from felixresp.tools.queries.jobs import APPLIES, EVERYWHERE, Filter, Job, with_group
 from felixresp.tools.queries.queues import read_streams, stream_requests
 from felixresp.tools.web.links import Value
@@ -74,17 +75,15 @@ async def find_queue(visit: Visit) -> Queue:
     return Queue(key, [stream.key for stream in streams], name, counts, allowed, now)
 
 
-async def find_job(visit: Visit, queue: Queue) -> Job | Message | None:
-    """The job that the request names, in whichever of the queue's streams."""
-    jobs = []
-    for key in queue.keys:
-        if row := await visit.ask("XJOB", "GET", key, queue.group, visit.name("id")):
-            jobs.append(replace(read_map(Job, row), key=key))
-    if len(jobs) > 1 and jobs[0].key != queue.key:
+async def named_job(visit: Visit, queue: Queue) -> Job | Message | None:
+    """Return the job that the request names, in whichever of the queue's streams."""
+    try:
+        trips = find_job(queue.keys, queue.group, visit.name("id"))
+        return await visit.session.server.run(trips)
+    except AmbiguousID as error:
         text = "Name one of them in place of the queue:"
-        keys = ", ".join(printable(job.key) for job in jobs)
+        keys = ", ".join(printable(job.key) for job in error.jobs)
         return Message(409, "Several partitions have a job with this ID", text, keys)
-    return jobs[0] if jobs else None
 
 
 def read_filter(visit: Visit) -> Filter:
@@ -119,7 +118,7 @@ async def jobs(visit: Visit) -> Page | Message:
     until_s = seconds() + SEARCH_S
     try:
         while not (scan.is_done or is_counting):
-            scan.take(await visit.ask(*scan.request()))
+            await visit.session.server.run(scan.step())
             if seconds() >= until_s:
                 break
     except ReplyError as error:
@@ -167,7 +166,7 @@ async def _summary(
     until_s = seconds() + COUNT_S
     try:
         while not summary.is_done:
-            summary.take(await visit.ask(*summary.request()))
+            await visit.session.server.run(summary.step())
             if seconds() >= until_s and not summary.is_done:
                 visit.session.cache.keep(name, summary)
                 break

@@ -20,7 +20,7 @@ async def search(visit: Visit) -> Page | Message:
     found = JobSearch(text.encode(), ROWS, cursor, key)
     until_s = seconds() + SEARCH_S
     while not found.is_done:
-        found.take(await visit.ask(*found.request()))
+        await visit.session.server.run(found.step())
         if seconds() >= until_s:
             break
     context = {

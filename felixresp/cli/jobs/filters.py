@@ -1,0 +1,64 @@
+"""The filter flags that the commands on jobs and on dead letters share."""
+
+from __future__ import annotations
+
+import os
+from argparse import Namespace, _ActionsContainer
+
+from felixresp.client.errors import FatalError
+from felixresp.tools.queries.jobs import Filter
+
+_NO_REASON = "use --no-reason for the jobs that have none"
+_INSTEAD = {
+    "task": "use --no-task for the jobs that have none",
+    "pattern": _NO_REASON,
+    "reason_is": _NO_REASON,
+}
+
+
+def add_filters(
+    parser: _ActionsContainer, text_in: str = "a field or in their reason"
+) -> None:
+    task = parser.add_mutually_exclusive_group()
+    task.add_argument("--task", metavar="NAME", help="only jobs of this task")
+    task.add_argument("--no-task", action="store_true", help="only jobs without a task")
+    reason = parser.add_mutually_exclusive_group()
+    reason.add_argument(
+        "--pattern",
+        metavar="ID",
+        help="only jobs whose reason has this pattern: its ID or its text, as"
+        " 'jobs summary' and 'dead list' show them",
+    )
+    reason.add_argument(
+        "--no-reason", action="store_true", help="only jobs that failed without one"
+    )
+    parser.add_argument(
+        "--text", help=f"only jobs with this text in {text_in}; case matters"
+    )
+
+
+def read_filter(args: Namespace) -> Filter:
+    task = "" if args.no_task else args.task
+    pattern = "" if args.no_reason else args.pattern
+    return Filter(
+        os.fsencode(args.text or ""),
+        None if task is None else os.fsencode(task),
+        None if pattern is None else os.fsencode(pattern),
+    )
+
+
+def refuse_empty_filters(args: Namespace, *others: str) -> None:
+    """Raise FatalError for a filter without a value, as an unset variable gives.
+    ``others`` are the names in ``args`` of the command's further filters."""
+    for name in ("task", "pattern", "text", *others):
+        value = getattr(args, name)
+        if value is not None and not value.strip():
+            flag, instead = name.replace("_", "-"), _INSTEAD.get(name, "leave it out")
+            msg = f"nothing was changed: --{flag} is empty; give a value, or {instead}"
+            raise FatalError(msg)
+
+
+def refuse_empty_ids(*ids: str | None) -> None:
+    if any(id_ is not None and not id_.strip() for id_ in ids):
+        msg = "nothing was changed: a job's ID is empty; is a variable not set?"
+        raise FatalError(msg)

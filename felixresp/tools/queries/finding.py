@@ -1,0 +1,95 @@
+"""Find one job of a queue, by any ID that it is known by."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from felixresp.client.cancelling import UNFINISHED
+from felixresp.client.errors import FatalError
+from felixresp.client.reply_maps import read_map
+from felixresp.client.round_trips import RoundTrips
+from felixresp.engine.partitions import queue_of
+from felixresp.tools.queries.bulk.listing import QueueScan
+from felixresp.tools.queries.jobs import EVERYWHERE, Filter, Job
+from felixresp.tools.queries.queues import ask_each, ask_each_if_possible
+
+ENTRY_ID = re.compile(rb"[0-9]{1,19}-[0-9]{1,19}")
+_CRON_RUN = re.compile(rb".+([0-9]{13}-[0-9]{1,19})", re.DOTALL)
+_CANDIDATES = 100
+
+
+class AmbiguousID(FatalError):
+    """Several partitions have an entry with this ID."""
+
+    def __init__(self, jobs: Sequence[Job]) -> None:
+        super().__init__("several partitions have a job with this ID: name one")
+        self.jobs = jobs
+
+
+def find_job(
+    keys: Sequence[bytes],
+    group: bytes,
+    id_: bytes,
+    prefer: Collection[str] = UNFINISHED,
+) -> RoundTrips[Job | None]:
+    """Find the job with this entry ID, ticket or own ID, in any state.
+
+    Of several jobs with one own ID, return the first whose state is in ``prefer``, or
+    else the last dead letter, or else the last. Raises AmbiguousID and ReplyError.
+    """
+    if not id_:
+        return None
+    if ENTRY_ID.fullmatch(id_):
+        jobs = yield from jobs_at(keys, group, id_)
+        jobs = jobs or (yield from _letters_without_entry(keys, group, id_))
+        # The queue's own stream has no other name, so it wins over the partitions.
+        if len(jobs) > 1 and jobs[0].key != queue_of(jobs[0].key):
+            raise AmbiguousID(jobs)
+        if jobs:
+            return jobs[0]
+    if cron_run := _CRON_RUN.fullmatch(id_):
+        for job in (yield from jobs_at(keys, group, cron_run[1])):
+            if job.own_id == id_:
+                return job
+    return (yield from _search(keys, group, id_, prefer))
+
+
+def jobs_at(keys: Sequence[bytes], group: bytes, id_: bytes) -> RoundTrips[list[Job]]:
+    """Read the job with this entry ID or ticket from each stream that has one."""
+    rows = yield from ask_each(keys, lambda key: ("XJOB", "GET", key, group, id_))
+    return [replace(read_map(Job, row), key=key) for key, row in rows.items() if row]
+
+
+def _letters_without_entry(
+    keys: Sequence[bytes], group: bytes, id_: bytes
+) -> RoundTrips[list[Job]]:
+    letters = yield from ask_each_if_possible(
+        keys, lambda key: ("XDLQ", "LIST", key, group, id_, id_)
+    )
+    return [Job(id_, "dead", key=key) for key, rows in letters.items() if rows]
+
+
+def _search(
+    keys: Sequence[bytes], group: bytes, own_id: bytes, prefer: Collection[str]
+) -> RoundTrips[Job | None]:
+    scan = QueueScan(keys, group, EVERYWHERE, Filter(own_id), _CANDIDATES)
+    best: Job | None = None
+    while scan.cursor:
+        yield from scan.step()
+        for job in scan.jobs:
+            if job.own_id != own_id:
+                continue
+            if job.state in prefer:
+                if whole := (yield from _with_all_fields(job, group)):
+                    return whole
+            elif best is None or best.state != "dead" or job.state == "dead":
+                best = job
+        scan.jobs.clear()
+    return (yield from _with_all_fields(best, group)) if best else None
+
+
+def _with_all_fields(job: Job, group: bytes) -> RoundTrips[Job | None]:
+    found = yield from jobs_at([job.key], group, job.id)
+    return found[0] if found else None
