@@ -3,27 +3,37 @@
 from __future__ import annotations
 
 import os
-from argparse import SUPPRESS, ArgumentParser, Namespace
+from argparse import ArgumentParser, Namespace
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
 from felixresp.cli.admin import invocation, queue_tables
+from felixresp.cli.admin.missing_queue import no_queue
 from felixresp.cli.admin.overview_request import ask_overview
 from felixresp.cli.admin.tasks import failed_tasks
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
+from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.shortage_advice import advise
 from felixresp.client.shortages import ask_shortages
-from felixresp.tools.display.diagnosis import BADGES, Finding, finding, findings
+from felixresp.tools.display.diagnosis import (
+    BADGES,
+    Finding,
+    finding,
+    findings,
+    needs_attention,
+    worst_group,
+)
 from felixresp.tools.display.escaping import printable, truncate
 from felixresp.tools.display.explanations import pattern_line
 from felixresp.tools.display.formatting import timestamp
 from felixresp.tools.queries.connection import Arg, Client
-from felixresp.tools.queries.overview import ListQueue, Overview, Stream
+from felixresp.tools.queries.overview import ListQueue, Overview, Stream, exactly
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.queries.queues.reasons import find_cause
 from felixresp.tools.queries.reports.task_stats import NO_TASKS, Tasks
@@ -32,6 +42,7 @@ _DESCRIPTION = "Show which queues need attention and why, then list them, worst 
 _EPILOG = """
 examples:
   felixresp queues --watch
+  felixresp queues mail
   felixresp queues --match 'mail*' --sort waiting --json
 
 Exits with status 0 if no queue needs attention, 3 if one does or if memory or
@@ -73,9 +84,7 @@ _Ask = Callable[..., Overview]
 def parser() -> ArgumentParser:
     command = Parser(prog="felixresp queues")
     invocation.describe(command, _DESCRIPTION, _EPILOG)
-    command.add_argument(
-        "url", nargs="?", default=SUPPRESS, help="server URL, the same as --url"
-    )
+    command.add_argument("queue", nargs="?", type=os.fsencode, help="only this queue")
     command.add_argument(
         "--match",
         metavar="PATTERN",
@@ -125,7 +134,12 @@ def _state(text: str) -> str:
 
 
 def run(argv: Sequence[str]) -> int:
-    args = parser().parse_intermixed_args(argv)
+    command = parser()
+    args = parse_with_server(command, argv)
+    if args.queue and b"://" in args.queue:  # Also beside --url, and if mistyped.
+        args.url, args.queue = os.fsdecode(args.queue), None
+    if args.queue and args.match:
+        command.error("give a queue's name or --match, not both")
     return invocation.perform(_run, args)
 
 
@@ -138,6 +152,16 @@ def _run(server: Client, args: Namespace) -> int:
         for line in view.lines():
             print(line)
     return view.status
+
+
+def _by_stream(queues: Overview) -> Overview:
+    """Return the overview with a row for each stream of its queues."""
+    rows = [stream for queue in queues.rows for stream in queue.streams]
+    worst = [row for row in rows if needs_attention(worst_group(row))]
+    counts = Counter(row.state for row in rows)
+    counts.update(look=len(worst), dead=sum(row.dead_letters > 0 for row in rows))
+    states = {state: counts[state] for state in queues.states}
+    return replace(queues, rows=rows, worst=worst, states=states, matching=len(rows))
 
 
 class _View:
@@ -168,14 +192,20 @@ class _View:
         args = self._args
         overview = self._select(lambda *words: self._server.run(ask_queues(*words)))
         self._last_ms = overview.now
+        is_empty = not overview.streams and not overview.lists.count
+        # A list that is being watched vanishes with its last job.
+        if args.queue and is_empty and not self._last:
+            raise no_queue(args.queue)
         shortages = self._server.run(ask_shortages())
         full = advise(shortages, self._server.signed_in_url)
         self.status = _EXIT_NEEDS_ATTENTION if overview.needing_attention or full else 0
-        tasks = NO_TASKS if args.match or args.state else failed_tasks(self._server)
+        tasks = NO_TASKS
+        if not (args.match or args.state):
+            tasks = failed_tasks(self._server, args.queue or None)
         if args.json:
             return [self._json(overview, tasks, full=shortages, advice=full)]
-        if args.match and not overview.streams and not overview.lists.count:
-            nothing = f"No queue matches {printable(os.fsencode(args.match))}"
+        if is_empty and (sought := args.match or args.queue):
+            nothing = f"No queue matches {printable(os.fsencode(sought))}"
             return [nothing, *queue_tables.shortage_lines(self.terminal, full)]
         found = [self._with_reason(one, overview.now) for one in findings(overview)]
         return list(
@@ -193,7 +223,10 @@ class _View:
 
     def _json(self, queues: Overview, tasks: Tasks, **more: object) -> str:
         """The released keys are about streams, so queues have a key of their own."""
-        streams = self._select(partial(ask_overview, self._server))
+        if self._args.queue:  # No pattern matches just a name and its partitions.
+            streams = _by_stream(queues)
+        else:
+            streams = self._select(partial(ask_overview, self._server))
         streams = replace(streams, queues=queues.count, retrying=queues.retrying)
         names = "states", "matching", "rows", "worst"
         by_queue = {name: getattr(queues, name) for name in names}
@@ -210,7 +243,9 @@ class _View:
         args = self._args
         arguments: list[Arg] = ["SORT", _SORTS[args.sort]]
         arguments += ["WORST", self._findings_max]
-        if args.match:
+        if args.queue:
+            arguments += ["MATCH", exactly(args.queue)]
+        elif args.match:
             arguments += ["MATCH", os.fsencode(args.match)]
         if args.state == _NO_GROUP:
             idle = self._all_pages(ask, [*arguments, "STATE", "idle"])

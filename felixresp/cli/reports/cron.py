@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import describe, run_nested
+from felixresp.cli.admin.missing_queue import require_stream
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
@@ -25,6 +26,7 @@ _LIST = "List the cron schedules of all queues, with their last and next runs."
 _LIST_EPILOG = """
 examples:
   felixresp cron
+  felixresp cron mail
   felixresp cron list --text report --json
 
 With --json, each schedule is one line.
@@ -52,11 +54,16 @@ def parser() -> ArgumentParser:
 
 def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
     top = Parser(
-        prog="felixresp cron", description="List cron schedules, or run one now."
+        prog="felixresp cron",
+        description="List cron schedules, or run one now. 'felixresp cron QUEUE' is"
+        " short for 'felixresp cron list QUEUE'.",
     )
     commands = top.add_subparsers(required=True, metavar="COMMAND")
     command = commands.add_parser("list", help="list all schedules (the default)")
     describe(command, _LIST, _LIST_EPILOG)
+    command.add_argument(
+        "queue", nargs="?", type=os.fsencode, help="only the schedules of this queue"
+    )
     text = "only schedules with this in their queue, name or fields"
     command.add_argument("--text", default="", help=text)
     command.set_defaults(act=_list)
@@ -70,9 +77,10 @@ def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
 
 
 def run(argv: Sequence[str]) -> int:
-    first = argv[0] if argv else "--"
-    is_bare = (first.startswith("--") and first != "--help") or "://" in first
-    return run_nested(*_parsers(), ["list", *argv] if is_bare else argv)
+    top, commands = _parsers()
+    if not argv or argv[0] not in (*commands, "-h", "--help"):
+        argv = ["list", *argv]
+    return run_nested(top, commands, argv)
 
 
 def _schedules(server: Client, text: bytes) -> tuple[list[CronRow], int]:
@@ -90,15 +98,24 @@ def _schedules(server: Client, text: bytes) -> tuple[list[CronRow], int]:
     return rows, page.now
 
 
+def _of_queue(rows: Sequence[CronRow], queue: bytes) -> list[CronRow]:
+    return [row for row in rows if queue in (row.key, queue_of(row.key))]
+
+
 def _list(server: Client, args: Namespace) -> int:
     rows, now = _schedules(server, os.fsencode(args.text))
+    if args.queue is not None:
+        rows = _of_queue(rows, args.queue)
+        if not rows:
+            require_stream(server, args.queue, "it has no cron schedules")
     if args.json:
         for row in rows:
             print(json_line(row))
     elif rows:
         print(*_table(rows, now), sep="\n")
     else:
-        print(f"No cron schedules{' match' if args.text else ''}.")
+        where = f" in {printable(args.queue)}" if args.queue else ""
+        print(f"No cron schedules{' match' if args.text else ''}{where}.")
     return 0
 
 
@@ -120,7 +137,7 @@ def _table(rows: Sequence[CronRow], now: int) -> Iterator[str]:
 def _run(server: Client, args: Namespace) -> int:
     key, name = os.fsencode(args.key), os.fsencode(args.name)
     rows, now = _schedules(server, name)
-    row = _only([one for one in rows if key in (one.key, queue_of(one.key))], key, name)
+    row = _only(_of_queue(rows, key), key, name)
     if not (args.yes or args.json):
         print(*_table([row], now), reports.run_effect(row, now), sep="\n")
     if not confirmed("Run this schedule now?", args):

@@ -8,12 +8,13 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Sequence
 
 from felixresp.cli.admin.invocation import describe, perform
+from felixresp.cli.admin.missing_queue import require_stream
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.errors import FatalError
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.tools.display import reports
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import age, number
@@ -22,7 +23,9 @@ from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.reports.workers import (
     JOBS_MAX,
     LIST,
+    Roster,
     Worker,
+    narrow_roster,
     read_roster,
     read_workers,
     worker_requests,
@@ -35,6 +38,7 @@ _DESCRIPTION = (
 _EPILOG = """
 examples:
   felixresp workers
+  felixresp workers mail
   felixresp workers --text web-3 --jobs 100
 
 With --json, each worker is one line. To cancel a job: felixresp jobs cancel QUEUE ENTRY
@@ -51,6 +55,9 @@ _COLUMNS = (
 
 def parser() -> ArgumentParser:
     command = describe(Parser(prog="felixresp workers"), _DESCRIPTION, _EPILOG)
+    command.add_argument(
+        "queue", nargs="?", type=os.fsencode, help="only this queue's workers and jobs"
+    )
     command.add_argument(
         "--text", default="", help="only workers with this in their name"
     )
@@ -72,7 +79,9 @@ def _run(server: Client, args: Namespace) -> int:
         msg = f"--count must be at least 1, and --jobs between 1 and {JOBS_MAX}"
         raise FatalError(msg)
     roster = read_roster(server.ask(*LIST), os.fsencode(args.text))
-    requests = worker_requests(roster.names[: args.count], args.jobs)
+    if args.queue is not None:
+        roster = _roster_of_queue(server, roster, args.queue)
+    requests = worker_requests(roster.names[: args.count], args.jobs, args.queue)
     workers = read_workers((server.ask(*one) for one in requests), args.jobs)
     if roster.shards_down:
         print(reports.shards_down(roster.shards_down), file=sys.stderr)
@@ -87,6 +96,20 @@ def _run(server: Client, args: Namespace) -> int:
     if len(roster.names) > args.count or roster.omitted:
         print("There are more: raise --count, or search with --text.")
     return 0
+
+
+def _roster_of_queue(server: Client, roster: Roster, queue: bytes) -> Roster:
+    requests = worker_requests(roster.names, 1, queue)
+    try:
+        workers = read_workers((server.ask(*one) for one in requests), 1)
+    except ReplyError as error:
+        if "COUNT" not in str(error):  # An older server takes QUEUE for the count.
+            raise
+        msg = "a queue's name needs a server of 0.5.0 or later: leave it out"
+        raise FatalError(msg) from None
+    if not workers:
+        require_stream(server, queue, "its workers are not known by name")
+    return narrow_roster(roster, workers)
 
 
 def _rows(worker: Worker, now: int) -> Iterator[list[str]]:

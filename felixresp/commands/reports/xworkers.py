@@ -70,10 +70,15 @@ def list_workers(ctx: Context, _args: Args) -> Answer | Unfinished:
 def get_workers(ctx: Context, args: Args) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
-    count, names = read_count(args, _JOBS_MAX), frozenset(args.rest())
+    queue = None
+    if args.peek().upper() == b"QUEUE":
+        _, queue = args.token(), args.bytes()
+    count = read_count(args, _JOBS_MAX)
+    names = frozenset((args.bytes(), *args.rest()))
     if len(names) > _NAMES_MAX:
         raise CommandError(_TOO_MANY)
-    return run_incrementally(_get(ctx, names, min(count, _JOBS_MAX // len(names))))
+    count = min(count, _JOBS_MAX // len(names))
+    return run_incrementally(_get(ctx, names, count, queue))
 
 
 def _list(ctx: Context) -> Steps:
@@ -97,9 +102,11 @@ def _list(ctx: Context) -> Steps:
     return report(ctx, (b"workers", Entries(len(rows), rows)), (b"omitted", omitted))
 
 
-def _get(ctx: Context, names: frozenset[bytes], count: int) -> Steps:
+def _get(
+    ctx: Context, names: frozenset[bytes], count: int, queue: bytes | None
+) -> Steps:
     found = {name: _Worker() for name in sorted(names)}
-    yield from _visit(ctx, lambda consumer: found.get(consumer.name), count)
+    yield from _visit(ctx, lambda consumer: found.get(consumer.name), count, queue)
     rows: list[Reply] = []
     for name, worker in found.items():
         jobs: list[Reply] = []
@@ -119,12 +126,18 @@ def _get(ctx: Context, names: frozenset[bytes], count: int) -> Steps:
 
 
 def _visit(
-    ctx: Context, worker_of: Callable[[Consumer], _Worker | None], count: int
+    ctx: Context,
+    worker_of: Callable[[Consumer], _Worker | None],
+    count: int,
+    only_queue: bytes | None = None,
 ) -> Iterator[int]:
     """Add each consumer that is connected or has claims to its worker; with ``count``,
     its queue and that many claims too. An evicted group has no such consumer."""
     for stream in (yield from streams_where(ctx, lambda stream: stream.groups)):
         queue = queue_of(stream.key)
+        if only_queue not in (None, queue, stream.key):
+            yield 1
+            continue
         for group in list(stream.groups.values()):
             yield 1
             if not may_see(ctx, b"xgroup|workers", stream.key, group.name):
@@ -193,7 +206,7 @@ def _wall(ctx: Context, time_ms: int) -> int:
 
 ROWS: tuple[Row, ...] = (
     container("XWORKERS", "stream", "0.4.0", "Inspects the workers of all streams."),
-    Row("XWORKERS|GET count name [name ...]",
+    Row("XWORKERS|GET [QUEUE queue] count name [name ...]",
         get_workers, -4, "readonly @stream @consume", None,
         "stream", "0.4.0", "O(N) where N is the number of consumers and claims",
         "Returns these workers' queues and their longest-running jobs."),

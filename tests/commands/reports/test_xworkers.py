@@ -38,7 +38,7 @@ def test_a_worker_has_its_running_jobs_longest_first(driver):
         ("a:{0}", "2-0", since_ms, ["task", "t2"]),
         ("a:{1}", "1-0", since_ms + 1000, ["task", "t1"]),
     ]
-    assert found["jobs"][0]["allowed"] == ["cancel"]
+    assert found["jobs"][0]["allowed"] == ["cancel", "kill"]
 
 
 def test_a_user_sees_only_the_groups_and_fields_that_it_may_read(driver):

@@ -65,10 +65,23 @@ def read_roster(reply: Any, text: bytes = b"") -> Roster:
     )
 
 
-def worker_requests(names: Sequence[bytes], jobs: int) -> list[Request]:
+def narrow_roster(roster: Roster, workers: Sequence[Worker]) -> Roster:
+    """Return the roster of only these workers, with their figures."""
+    return replace(
+        roster,
+        names=[one.name for one in workers],
+        busy=sum(one.running > 0 for one in workers),
+        running=sum(one.running for one in workers),
+    )
+
+
+def worker_requests(
+    names: Sequence[bytes], jobs: int, queue: bytes | None = None
+) -> list[Request]:
     step = min(JOBS_MAX // jobs, _NAMES_MAX)
     starts = range(0, len(names), step)
-    return [("XWORKERS", "GET", jobs, *names[at : at + step]) for at in starts]
+    only = () if queue is None else ("QUEUE", queue)
+    return [("XWORKERS", "GET", *only, jobs, *names[at : at + step]) for at in starts]
 
 
 def read_workers(replies: Iterable[Any], jobs: int) -> list[Worker]:
