@@ -18,13 +18,10 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
 from felixresp.tools.display import bulk
-from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import number
-from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.bulk.action import STATES, Action
 from felixresp.tools.queries.bulk.survey import SELECTION_MAX, Selection
 from felixresp.tools.queries.connection import Client
-from felixresp.tools.queries.jobs import Filter, Job
 
 # By name, because Windows has no SIGHUP.
 _STOP_SIGNALS = [s for s in signal.Signals if s.name in ("SIGINT", "SIGTERM", "SIGHUP")]
@@ -55,25 +52,13 @@ def change_matching(server: Client, queue: Queue, args: Namespace) -> int:
             raise FatalError(msg)
         selection.limit = args.limit
     complete(server, selection)
-    rows = [("Queue", queue.name), *bulk.filter_rows(selection.filter)]
-    return _change(server, selection, rows, args)
+    return change_selection(server, queue, selection, args)
 
 
-def dead_letter(server: Client, queue: Queue, job: Job, args: Namespace) -> int:
-    if job.state not in STATES:
-        msg = (
-            f"{printable(job.id)} is {job.state}. Only a retrying or scheduled job can"
-            " be made a dead letter."
-        )
-        raise FatalError(msg)
-    selection = Selection((), queue.group, job.state, Filter())
-    selection.add(job.key, [job.id])
-    return _change(server, selection, [("Job", content(job.fields))], args)
-
-
-def _change(
-    server: Client, selection: Selection, rows: list[tuple[str, str]], args: Namespace
+def change_selection(
+    server: Client, queue: Queue, selection: Selection, args: Namespace
 ) -> int:
+    rows = [("Queue", queue.name), *bulk.filter_rows(selection.filter)]
     action = Action(args.change, selection)
     question = bulk.command(args.change, selection.count, selection.state)
     if selection.count and not args.json and (args.dry_run or not args.yes):
@@ -135,7 +120,7 @@ def _json(action: Action) -> str:
     errors = [{"key": key, "error": error} for key, error in action.errors.items()]
     failures = [
         {"part": part, "count": count, "error": error}
-        for part, (count, error) in action.failures.items()
+        for part, (count, error) in action.ending.failures.items()
     ]
     counts = {
         name: getattr(action, name) for name in ("done", "gone", "unknown", "left")

@@ -90,7 +90,7 @@ def remarks(action: Action) -> Sequence[str]:
         more = len(names) - _KEYS_SHOWN
         shown = ", ".join(map(printable, names[:_KEYS_SHOWN]))
         lines.append(f"{shown}{f' and {more} more' * (more > 0)}: {explained(error)}")
-    for part, (count, error) in action.failures.items():
+    for part, (count, error) in action.ending.failures.items():
         what = _NOT_ENDED[part].format(counted(count, "job"))
         lines.append(f"{what}: {explained(error)}")
     return lines

@@ -11,10 +11,11 @@ from felixresp.tools.display.scheduling import preview
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.jobs import Fields, Job
 
-# What can fail after a cancellation.
+# What can fail after a change.
 NOT_ENDED = {
     "result": "Its result could not be stored, so a caller that waits for it times out",
     "steps": "Its steps could not be discarded, so its children may still run",
+    "parent": "Its parent could not be told, and finds out within an hour",
 }
 
 
@@ -34,6 +35,16 @@ CHANGES = {
         "Cancel",
         "was cancelled",
         "Only an unfinished job can be cancelled.",
+    ),
+    "dead-letter": Wording(
+        "Dead-letter",
+        "was dead-lettered",
+        "Only a retrying or scheduled job can be made a dead letter.",
+    ),
+    "give-up": Wording(
+        "Dead-letter",
+        "was dead-lettered",
+        "The job has ended, was cancelled, or is held by another user's worker.",
     ),
 }
 
@@ -58,6 +69,15 @@ def progress(job: Job, now: int) -> str:
 
 
 def effect(change: str, job: Job) -> str:
+    if change in ("dead-letter", "give-up"):
+        text = (
+            "The job moves to the dead-letter queue at once, even if attempts are left,"
+            " and can be retried from there. Whoever waits for it learns that it has"
+            " failed, except in Celery."
+        )
+        if job.state == "running":
+            text += " Its code is not stopped, and its worker's ack or nack is ignored."
+        return text
     if change == "cancel" and job.state == "running":
         return (
             "The job is deleted from the stream, for all groups, and is not retried."

@@ -1,4 +1,4 @@
-"""The requests and replies by which both tools find, cancel and enqueue jobs."""
+"""A job as both tools read it, the filters on jobs, and the fields of a new job."""
 
 from __future__ import annotations
 
@@ -6,14 +6,9 @@ import json
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
-from felixresp.client import cancelling
-from felixresp.client.cancelling import Failures
-from felixresp.client.errors import ReplyError
-from felixresp.client.job_format import RESULT_TTL_S, job_id_at, job_id_of
+from felixresp.client.job_format import job_id_at, job_id_of
 from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition_keys
-from felixresp.client.round_trips import RoundTrips
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.overview import Stream
 from felixresp.tools.queries.text_replies import as_bytes, as_text
@@ -21,11 +16,6 @@ from felixresp.tools.queries.text_replies import as_bytes, as_text
 STATES = "running", "retrying", "suspended", "waiting", "scheduled"
 # In this order, a job that comes due during a search is not missed.
 EVERYWHERE = "scheduled", "all"
-# The states in which each change applies.
-APPLIES = {
-    "run": ("scheduled", "retrying", "suspended"),
-    "cancel": ("scheduled", "waiting", "running", "retrying", "suspended"),
-}
 Fields = Sequence[tuple[bytes, bytes]]
 
 
@@ -67,36 +57,20 @@ class Job:
     @property
     def own_id(self) -> bytes:
         """The ID that the job's code, logs and results know it by."""
-        first = {as_text(name): as_text(value) for name, value in reversed(self.fields)}
+        first = first_values(self.fields)
         own_id: bytes = as_bytes(job_id_of(as_text(self.id), first))
         return own_id
 
 
+def first_values(fields: Fields) -> dict[str, str]:
+    """Return the fields as text. As on the server, the first of equal names counts."""
+    return {as_text(name): as_text(value) for name, value in reversed(fields)}
+
+
 def task_job_id(entry_id: bytes, fields: Fields) -> str:
     """The job's own ID; empty if it is no task job."""
-    first = {as_text(name): as_text(value) for name, value in reversed(fields)}
+    first = first_values(fields)
     return job_id_of(as_text(entry_id), first) if first.get("task") else ""
-
-
-def subcommand(change: str, state: str) -> str:
-    """That of XJOB, for a job that was confirmed in this state."""
-    return "revoke" if (change, state) == ("cancel", "running") else change
-
-
-def end_cancelled(key: bytes, job: Job) -> RoundTrips[tuple[str, str] | None]:
-    """After XJOB CANCEL, end the wait for a task job's result, delete its steps and
-    cancel its children. Return the part that failed, and the error."""
-    stream, job_id = as_text(key), task_job_id(job.id, job.fields)
-    if not job_id:
-        return None
-    deleted = cancelling.Deleted(job_id, as_text(job.id), job.state)
-    found = yield from cancelling.end_cancelled(stream, [deleted], RESULT_TTL_S)
-    return next(((part, error) for part, (_, error) in found.failures.items()), None)
-
-
-def failures_of(part: str, replies: Sequence[Any]) -> Failures:
-    errors = [reply for reply in replies if isinstance(reply, ReplyError)]
-    return {part: (len(errors), str(errors[0]))} if errors else {}
 
 
 def stream_for(name: bytes, keys: Sequence[bytes], fields: Fields) -> bytes:

@@ -16,7 +16,7 @@ from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.sessions import Sessions
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.metrics_endpoint import MetricsEndpoint
-from felixresp.tools.web.pages import bulk
+from felixresp.tools.web.pages import bulk, give_up
 from felixresp.tools.web.pages.change import change
 from felixresp.tools.web.pages.confirm import question
 from felixresp.tools.web.pages.cron import cron, run_now, run_question
@@ -54,6 +54,19 @@ _UNCHANGED = "Nothing was changed"
 _PageBuilder = Callable[[Visit], Awaitable[Page | Message | Redirect]]
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
+
+async def _question(visit: Visit) -> Page | Message | Redirect:
+    if visit.text("do") == "give-up":
+        return await give_up.question(visit)
+    return await question(visit)
+
+
+async def _confirmed_change(visit: Visit) -> Page | Message | Redirect:
+    if visit.text("do") == "give-up":
+        return await give_up.change(visit)
+    return await change(visit)
+
+
 _PAGES: Mapping[str, _PageBuilder] = {
     "": overview,
     "search": search,
@@ -65,7 +78,7 @@ _PAGES: Mapping[str, _PageBuilder] = {
     "list": list_queue,
     "dead": letters,
     "entry": entry,
-    "ask": question,
+    "ask": _question,
     "jobs": jobs,
     "job": job_question,
     "bulk": bulk.show,
@@ -73,7 +86,7 @@ _PAGES: Mapping[str, _PageBuilder] = {
 }
 _CHANGES: Mapping[str, _PageBuilder] = {
     "cron-run": run_now,
-    "do": change,
+    "do": _confirmed_change,
     "job": change_job,
     "select": bulk.select,
     "bulk": bulk.answer,

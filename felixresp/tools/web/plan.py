@@ -28,9 +28,6 @@ class Action:
 ACTIONS: Mapping[str, Action] = {
     "redrive": Action("Retry", "queued for retry", "redrive", "dead"),
     "discard": Action("Discard", "discarded", "discard", "dead", is_destructive=True),
-    "give-up": Action(
-        "Dead-letter", "dead-lettered", "nack", "entry", is_destructive=True
-    ),
     "pause": Action("Pause", "paused", "pause", "queue"),
     "resume": Action("Resume", "resumed", "pause", "queue"),
 }
@@ -55,8 +52,6 @@ class Plan:
         if do not in ACTIONS:
             raise ValueError(do)
         ids = visit.names("id") if visit.text("which") != "match" else ()
-        if ACTIONS[do].route == "entry" and not ids:
-            raise ValueError(do)
         key = visit.name("key")
         if ids:
             target = Target(list(_by_stream(key, ids)), visit.name("group"))
@@ -91,13 +86,10 @@ class Plan:
             and not reads_entries(self.filters.arguments())
         )
 
-    def command(self, key: bytes, user: str, limit: int) -> Sequence[Arg]:
+    def command(self, key: bytes, limit: int) -> Sequence[Arg]:
         """Build the command for one of the target's streams. With a filter, it changes
         at most ``limit`` jobs."""
         target = key, self.group
-        if self.do == "give-up":
-            reason = f"given up by {user or 'default'}"
-            return "XNACK", *target, "FATAL", "IDS", 1, self.ids[0], "REASON", reason
         if not self.is_for_letters:
             return "XGROUP", self.do.upper(), *target
         which: Sequence[Arg] = _by_stream(self.key, self.ids).get(key, ())
@@ -119,9 +111,7 @@ class Plan:
     def route_values(self) -> Mapping[str, Value | None]:
         """Return the query values of the result page."""
         values: dict[str, Value | None] = {"key": self.key, "group": self.group}
-        if self.action.route == "entry":
-            values["id"] = self.ids[0]
-        elif self.ids:
+        if self.ids:
             values |= self.filters.values()
         return values
 

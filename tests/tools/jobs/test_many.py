@@ -16,6 +16,7 @@ from felixresp.client.step_format import steps_key
 from felixresp.engine.slots import hash_slot
 from felixresp.shard_map import ShardMap, even_shards
 from felixresp.tasks import App, JobCancelled, JobFailed
+from felixresp.tools.queries import ending
 from felixresp.tools.queries.bulk import action, survey
 from felixresp.tools.web.pages import bulk, jobs
 from tests.shards.nodes import Node
@@ -356,13 +357,13 @@ def test_a_signal_ends_an_action_after_its_batch(
 ):
     before = signal.signal(signum, lambda *_: None)  # A background job ignores some.
     request.addfinalizer(lambda: signal.signal(signum, before))
-    end = action.end_cancelled
+    end = ending.end_cancelled
 
     def interrupted(*args):
         signal.raise_signal(signum)
         return end(*args)
 
-    monkeypatch.setattr(action, "end_cancelled", interrupted)
+    monkeypatch.setattr(ending, "end_cancelled", interrupted)
 
     text = call("jobs cancel shop --task send_all --yes", status=1)
 

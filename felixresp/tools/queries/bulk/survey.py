@@ -11,7 +11,7 @@ from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.details import Reason
-from felixresp.tools.queries.jobs import Filter
+from felixresp.tools.queries.jobs import Filter, Job
 from felixresp.tools.queries.text_replies import as_bytes
 
 GROUPS_MAX = 2000
@@ -100,6 +100,14 @@ class Selection(Survey):
         super().__init__(keys, group, state, filter_)
         self.limit = SELECTION_MAX
         self._batches: list[tuple[bytes, bytes]] = []
+
+    @classmethod
+    def of(cls, group: bytes, state: str, jobs: Sequence[Job]) -> Selection:
+        """Select these jobs, of which only the keys and IDs are needed."""
+        selection = cls((), group, state, Filter())
+        for key in dict.fromkeys(job.key for job in jobs):
+            selection.add(key, [job.id for job in jobs if job.key == key])
+        return selection
 
     @property
     def is_done(self) -> bool:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
-from felixresp.log import log_line
-from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import number
 from felixresp.tools.web.backend import NotAllowed, Unreachable
 from felixresp.tools.web.plan import Plan
@@ -29,7 +27,7 @@ async def change(visit: Visit) -> Redirect:
         if plan.may_grow and (count := await plan.count_matches(visit)) > plan.count:
             return Redirect("ask", plan.values(), _count_grew(plan, count))
         for key in plan.target.keys:
-            command = plan.command(key, user, limit - done)
+            command = plan.command(key, limit - done)
             reply = await visit.session.server.ask(*command, timeout_s=_TIMEOUT_S)
             done += reply if isinstance(reply, int) else 0
             streams_done += 1
@@ -43,10 +41,6 @@ async def change(visit: Visit) -> Redirect:
         return Redirect(*back, refusal(title, user, error))
     except Unreachable:
         return Redirect(*back, NO_REPLY)
-    if plan.do == "give-up" and done:  # The server takes it for a worker's XNACK.
-        user, job = user or "default", printable(plan.ids[0])
-        group = f"group {repr(plan.group)[1:]} of stream {repr(plan.key)[1:]}"
-        log_line(f"user {user!r} dead-lettered job {job} in {group}", "info")
     return Redirect(*back, _result(plan, done, limit))
 
 

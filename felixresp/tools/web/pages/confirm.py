@@ -25,10 +25,9 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         return Redirect("dead", values, Flash("Nothing was selected.", text))
     keys, group = plan.target.keys, await plan.target.describe(visit)
     if plan.action.permission not in group.allowed:
-        permission = "@consume" if plan.do == "give-up" else "@manage"
         user = visit.session.user or "default"
         return Message(
-            403, "Read-only access", f"User {user} needs the permission {permission}."
+            403, "Read-only access", f"User {user} needs the permission @manage."
         )
     if plan.may_grow:
         filters = plan.filters.fixed(now)
@@ -39,7 +38,7 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         return Redirect(
             "dead", plan.route_values(), Flash("No dead letters match.", text)
         )
-    arguments = plan.command(keys[0], visit.session.user, plan.count)
+    arguments = plan.command(keys[0], plan.count)
     partitions = f", in {counted(len(keys), 'partition')}" if len(keys) > 1 else ""
     context = {
         "plan": plan,
@@ -63,12 +62,6 @@ def _title(plan: Plan) -> str:
 def _rows(plan: Plan, group: Description, now: int) -> _Rows:
     if plan.is_for_letters:
         return _letter_rows(plan, group, now)
-    if plan.do == "give-up":
-        effect = (
-            "The job moves to the dead-letter queue at once, even if attempts are left."
-            " A later ack or nack from its worker is ignored. It can be retried later."
-        )
-        return [("Selection", printable(plan.ids[0])), ("Effect", effect)]
     effect = "Delivery resumes at once."
     if plan.do == "pause":
         effect = (

@@ -137,6 +137,7 @@ def _buttons(story: EntryStory, allowed: Sequence[str]) -> Sequence[str]:
         "redrive": state == "dead" and story.present,
         "discard": state == "dead",
         "run": state in ("scheduled", "delayed", "suspended"),
+        "deadletter": state == "scheduled",
         "cancel": state in ("scheduled", "new", *_PENDING),
     }
     give_up = ["give-up"] if state in _PENDING and "nack" in allowed else []

@@ -1,20 +1,23 @@
-"""Run one job now or cancel it: the confirmation, and the change."""
+"""Run, cancel or dead-letter one job: the confirmation, and the change."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from felixresp.client.errors import ReplyError
 from felixresp.engine.partitions import queue_of
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.jobs import CHANGES, NOT_ENDED, content, effect, progress
-from felixresp.tools.queries.jobs import APPLIES, Job, end_cancelled, subcommand
+from felixresp.tools.queries.changing import APPLIES, JobChange
+from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.pages.change import NO_REPLY, refusal
 from felixresp.tools.web.pages.jobs import Queue, find_queue, named_job
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 _UNCHANGED = "Nothing was changed."
+_PERMISSIONS = {"dead-letter": "deadletter"}  # As XGROUP DESCRIBE names them.
 
 
 async def job_question(visit: Visit) -> Page | Redirect | Message:
@@ -22,7 +25,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
     job = await _changeable(visit, queue)
     if not isinstance(job, Job):
         return job
-    if do not in queue.allowed:
+    if _PERMISSIONS.get(do, do) not in queue.allowed:
         text = f"User {visit.session.user or 'default'} needs the permission @manage."
         return Message(403, "Read-only access", text)
     now = " now" if do == "run" else ""
@@ -30,12 +33,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
         "queue": queue,
         "whole": queue_of(queue.key),
         "title": f"{CHANGES[do].verb} this job{now}?",
-        "rows": [
-            ("Job", content(job.fields)),
-            ("Entry", printable(job.id)),
-            ("State", f"{job.state.capitalize()}, {progress(job, queue.now)}"),
-            ("Effect", effect(do, job)),
-        ],
+        "rows": job_rows(do, job, queue.now),
         "action": "job",
         "hidden": [
             ("do", do),
@@ -44,7 +42,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
             ("back", visit.text("back")),
         ],
         "button": f"{CHANGES[do].verb} the job{now}",
-        "is_destructive": do == "cancel",
+        "is_destructive": do != "run",
         "state": job.state,
     }
     return Page("jobs/question.html", context, queue.now)
@@ -55,35 +53,47 @@ async def change_job(visit: Visit) -> Redirect | Message:
     job = await _changeable(visit, queue)
     if not isinstance(job, Job):
         return job
-    back = _back(visit, queue, job.state)
-    was = visit.text("was") or job.state
+    as_confirmed = replace(job, state=visit.text("was") or job.state)
+    note = await apply(visit, JobChange(do, as_confirmed, queue.group))
+    return Redirect(*_back(visit, queue, job.state), note)
+
+
+def job_rows(do: str, job: Job, now: int) -> list[tuple[str, str]]:
+    """Describe the job, as far as it is known, and the effect of the change."""
+    rows = [("Job", content(job.fields))] if job.fields else []
+    rows.append(("Entry", printable(job.id)))
+    if job.state:
+        rows.append(("State", f"{job.state.capitalize()}, {progress(job, now)}"))
+    return [*rows, ("Effect", effect(do, job))]
+
+
+async def apply(visit: Visit, change: JobChange) -> Flash:
+    """Make the change, and say how it went."""
+    wording = CHANGES[change.change]
     try:
-        reply = await visit.ask(
-            "XJOB", subcommand(do, was), job.key, queue.group, job.id
-        )
+        await visit.session.server.run(change.run())
     except ReplyError as error:
-        return Redirect(*back, refusal(_UNCHANGED, visit.session.user, error))
-    except Unreachable:
-        return Redirect(*back, NO_REPLY)
-    if not reply:
-        text = f"The job is no longer {was}."
-        return Redirect(*back, Flash(_UNCHANGED, text))
-    title = f"The job {CHANGES[do].done}."
-    if do == "cancel":
-        try:
-            failed = await visit.session.server.run(end_cancelled(job.key, job))
-        except Unreachable as error:
-            failed = "steps" if job.state == "suspended" else "result", str(error)
-        if failed:
-            note = Flash(title, f"{NOT_ENDED[failed[0]]}.", failed[1])
-            return Redirect(*back, note)
-    return Redirect(*back, Flash(title, content(job.fields)))
+        return refusal(_UNCHANGED, visit.session.user, error)
+    except Unreachable as error:
+        if not change.id:
+            return NO_REPLY
+        change.ending.lose(str(error))
+    if not change.id and change.change == "give-up":
+        return Flash(_UNCHANGED, wording.refusal)
+    if not change.id:
+        return Flash(_UNCHANGED, f"The job is no longer {change.job.state}.")
+    title = f"The job {wording.done}."
+    if failures := change.ending.failures:
+        text = " ".join(f"{NOT_ENDED[part]}." for part in failures)
+        _, first_error = next(iter(failures.values()))
+        return Flash(title, text, first_error)
+    return Flash(title, content(change.job.fields))
 
 
 async def _changeable(visit: Visit, queue: Queue) -> Job | Redirect | Message:
     """Fetch the job, if the change applies to it. Raises ValueError."""
     do = visit.text("do")
-    if do not in CHANGES:
+    if do not in APPLIES:
         raise ValueError(do)
     job = await named_job(visit, queue)
     if isinstance(job, Message) or (job is not None and job.state in APPLIES[do]):

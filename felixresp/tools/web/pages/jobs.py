@@ -14,9 +14,10 @@ from felixresp.tools.display.escaping import printable
 from felixresp.tools.queries.bulk import action
 from felixresp.tools.queries.bulk.listing import QueueScan
 from felixresp.tools.queries.bulk.survey import Group, Summary
+from felixresp.tools.queries.changing import APPLIES
 from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.finding import AmbiguousID, find_job
-from felixresp.tools.queries.jobs import APPLIES, EVERYWHERE, Filter, Job, with_group
+from felixresp.tools.queries.jobs import EVERYWHERE, Filter, Job, with_group
 from felixresp.tools.queries.queues import read_streams, stream_requests
 from felixresp.tools.web.links import Value
 from felixresp.tools.web.visit import Message, Page, Visit
@@ -71,7 +72,7 @@ async def find_queue(visit: Visit) -> Queue:
             counts["suspended"] += group.suspended
         allowed += *group.allowed_on_jobs, *group.allowed_on_many_jobs
     if name is None:  # The server tells the permissions only for a group.
-        allowed = [*APPLIES, "enqueue", "runmany", "cancelmany"]
+        allowed = ["run", "cancel", "enqueue", "runmany", "cancelmany"]
     return Queue(key, [stream.key for stream in streams], name, counts, allowed, now)
 
 

@@ -1,0 +1,50 @@
+"""Show one job, ask, change it, and say how that went."""
+
+from __future__ import annotations
+
+import sys
+from argparse import Namespace
+
+from felixresp.cli.admin.confirmation import confirmed
+from felixresp.cli.jobs.change_many import change_selection
+from felixresp.cli.jobs.listing import job_table
+from felixresp.cli.jobs.lookup import Queue
+from felixresp.cli.output.json_text import json_line
+from felixresp.cli.output.terminal import Terminal
+from felixresp.client.errors import FatalError
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.jobs import CHANGES, NOT_ENDED, effect
+from felixresp.tools.queries.bulk.survey import Selection
+from felixresp.tools.queries.changing import APPLIES, JobChange
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.jobs import Job
+
+
+def change_one(server: Client, queue: Queue, job: Job, args: Namespace) -> int:
+    wording = CHANGES[args.change]
+    if job.state not in APPLIES[args.change]:
+        msg = f"{printable(job.id)} is {job.state}. {wording.refusal}"
+        raise FatalError(msg)
+    if args.change == "dead-letter":  # Its output is an account, also for one job.
+        selection = Selection.of(queue.group, job.state, [job])
+        return change_selection(server, queue, selection, args)
+    if not args.json and (args.dry_run or not args.yes):
+        print(*job_table(Terminal(), [job], queue.now), sep="\n")
+        print(effect(args.change, job))
+    if args.dry_run:
+        return 0
+    if not confirmed(f"{wording.verb} this job?", args):
+        print("Nothing was changed.")
+        return 1
+    change = JobChange(args.change, job, queue.group)
+    server.run(change.run())
+    if not change.id:
+        msg = f"nothing was changed: {printable(job.id)} is no longer {job.state}"
+        raise FatalError(msg)
+    for part, (_, error) in change.ending.failures.items():
+        print(f"{NOT_ENDED[part]}: {printable(error.encode())}", file=sys.stderr)
+    if args.json:
+        print(json_line({"id": change.id}))
+    else:
+        print(f"{printable(change.id)} {wording.done}.")
+    return 0

@@ -1,0 +1,89 @@
+"""Change one job: run it now, cancel it, or make it a dead letter."""
+
+from __future__ import annotations
+
+from felixresp.client.cancelling import UNFINISHED, Place
+from felixresp.client.round_trips import (
+    Command,
+    RoundTrips,
+    ask,
+    fields_of,
+    raise_first_error,
+)
+from felixresp.tools.queries.ending import Ended, Ending
+from felixresp.tools.queries.jobs import Job, first_values
+from felixresp.tools.queries.text_replies import as_bytes, as_text
+
+# The states in which each change applies.
+APPLIES = {
+    "run": ("scheduled", "retrying", "suspended"),
+    "cancel": UNFINISHED,
+    "dead-letter": ("scheduled", "retrying"),
+}
+
+
+class JobChange:
+    """A change of a job, in the state in which it was confirmed.
+
+    ``change`` is one of APPLIES, or "give-up". That dead-letters any job that has been
+    delivered, as a worker does, and so needs only a worker's permission.
+    """
+
+    def __init__(self, change: str, job: Job, group: bytes, user: str = "") -> None:
+        self.change, self.job, self.group = change, job, group
+        self.id = b""  # Set once the job is changed. A scheduled job gets a new one.
+        self.ending = Ending()
+        self.running_children: list[Place] = []  # That were cancelled with it.
+        self._user = user or "default"
+
+    def run(self) -> RoundTrips[None]:
+        """Make the change and all that follows it. Raises ReplyError if it is refused.
+        If the server stops replying after ``id`` is set, call ``ending.lose()``."""
+        changes = {
+            "run": self._run_now,
+            "cancel": self._cancel,
+            "dead-letter": self._dead_letter,
+            "give-up": self._give_up,
+        }
+        return changes[self.change]()
+
+    def _run_now(self) -> RoundTrips[None]:
+        (new_id,) = yield from ask(self._xjob("RUN"))
+        self.id = as_bytes(new_id or "")
+
+    def _cancel(self) -> RoundTrips[None]:
+        job = self.job
+        # CANCEL spares a job that has begun since it was confirmed.
+        subcommand = "REVOKE" if job.state == "running" else "CANCEL"
+        (was_deleted,) = yield from ask(self._xjob(subcommand))
+        if was_deleted:
+            self.id = job.id
+            ended = Ended(as_text(job.id), job.state, "", first_values(job.fields))
+            self.running_children = yield from self.ending.cancelled(job.key, [ended])
+
+    def _dead_letter(self) -> RoundTrips[None]:
+        ((row,),) = yield from ask(self._xjob("DEADLETTER"))
+        if row:
+            ended = Ended.from_row(row, self.job.state)
+            self.id = as_bytes(ended.entry_id)
+            yield from self.ending.dead(self.job.key, self.group, [ended])
+
+    def _give_up(self) -> RoundTrips[None]:
+        job, reason = self.job, f"given up by {self._user}"
+        if job.state == "cancelling":  # A nack would free its key while its code runs.
+            return
+        if job.state == "retrying" and job.reason:  # As XJOB DEADLETTER does.
+            reason = as_text(job.reason)
+        nack = "XNACK", job.key, self.group, "FATAL", "IDS", 1, job.id, "REASON", reason
+        count, row = yield [nack, self._xjob("GET")]
+        raise_first_error([count])
+        if not count:
+            return
+        self.id = job.id
+        # A group that has no dead-letter queue delivers the job again.
+        if fields_of(row).get("state", "dead") == "dead":
+            ended = Ended(as_text(job.id), job.state, reason, first_values(job.fields))
+            yield from self.ending.dead(job.key, self.group, [ended])
+
+    def _xjob(self, subcommand: str) -> Command:
+        return "XJOB", subcommand, self.job.key, self.group, self.job.id

@@ -1,0 +1,107 @@
+"""What follows when a tool cancels or dead-letters the jobs of tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import groupby, islice
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+from felixresp.client.cancelling import Deleted, Failures, Place, end_cancelled
+from felixresp.client.errors import ReplyError
+from felixresp.client.job_format import GROUP, RESULT_TTL_S, job_id_of, store_failure
+from felixresp.client.round_trips import RoundTrips, fields_of
+from felixresp.client.step_format import Parent, error_record
+from felixresp.client.waking import Report, send_reports
+from felixresp.tools.queries.text_replies import as_bytes, as_text
+
+_NO_ROOM = "the server is near maxmemory or out of disk space"
+_REPORTS = 100  # In one transaction.
+_STREAM = attrgetter("parent.stream")
+
+
+class Ended(NamedTuple):
+    """A job that was just deleted or made a dead letter, and its state before."""
+
+    entry_id: str
+    state: str
+    reason: str
+    fields: Mapping[str, str]
+    has_room: bool = True  # For its result.
+
+    @classmethod
+    def from_row(cls, row: Sequence[Any], state: str) -> Ended:
+        """Read an item of the reply of XJOB CANCELMANY or DEADLETTER."""
+        entry_id, reason, words, has_room = row
+        return cls(entry_id, state, reason, fields_of(words), bool(has_room))
+
+    @property
+    def job_id(self) -> str:
+        return job_id_of(self.entry_id, self.fields)
+
+    @property
+    def is_task(self) -> bool:
+        # A job of Celery has a message, and its result is in Celery's backend.
+        return bool(self.fields.get("task")) and "message" not in self.fields
+
+
+class Ending:
+    """Ends the wait for jobs, and keeps an account of what could not be done."""
+
+    def __init__(self) -> None:
+        self.failures: Failures = {}  # Of "result", "steps" and "parent".
+        self._unended: Sequence[Ended] = ()
+
+    def cancelled(self, key: bytes, jobs: Iterable[Ended]) -> RoundTrips[list[Place]]:
+        """Store the results, discard the steps and cancel the children. Return the
+        children that were running."""
+        tasks, ttl_s = self._begin(jobs)
+        deleted = [Deleted(job.job_id, job.entry_id, job.state) for job in tasks]
+        found = yield from end_cancelled(as_text(key), deleted, ttl_s)
+        for part, (count, error) in found.failures.items():
+            self.fail(part, count, error)
+        self._unended = ()
+        return found.running_children
+
+    def dead(self, key: bytes, group: bytes, jobs: Iterable[Ended]) -> RoundTrips[None]:
+        """Store the failures and tell the parents, as a worker does."""
+        if as_text(group) != GROUP:  # The workers of tasks still run these jobs.
+            return
+        tasks, ttl_s = self._begin(jobs)
+        stores, reports = [], []
+        for job in tasks:
+            reason = as_bytes(job.reason).decode(errors="replace")
+            stores += store_failure(as_text(key), job.job_id, ttl_s, reason)
+            if (text := job.fields.get("parent")) and (parent := Parent.read(text)):
+                reports.append(Report(parent, error_record(reason)))
+        for reply in (yield stores):
+            if isinstance(reply, ReplyError):
+                self.fail("result", 1, str(reply))
+        for _, together in groupby(sorted(reports, key=_STREAM), _STREAM):
+            while batch := list(islice(together, _REPORTS)):
+                try:
+                    yield from send_reports(batch)
+                except ReplyError as error:
+                    self.fail("parent", len(batch), str(error))
+        self._unended = ()
+
+    def lose(self, error: str) -> None:
+        """Note that the server has stopped replying."""
+        for job in self._unended:
+            if job.has_room:
+                self.fail("result", 1, error)
+            if job.state == "suspended":
+                self.fail("steps", 1, error)
+        self._unended = ()
+
+    def fail(self, part: str, count: int, error: str) -> None:
+        earlier, first_error = self.failures.get(part, (0, error))
+        self.failures[part] = earlier + count, first_error
+
+    def _begin(self, jobs: Iterable[Ended]) -> tuple[Sequence[Ended], float]:
+        """Return the jobs of tasks, and how long to keep their results."""
+        tasks = self._unended = [job for job in jobs if job.is_task]
+        if all(job.has_room for job in tasks):
+            return tasks, RESULT_TTL_S
+        self.fail("result", len(tasks), _NO_ROOM)
+        return tasks, 0
