@@ -1,8 +1,9 @@
-"""What makes streams one queue: the name that they share, and its state."""
+"""What makes streams one queue: the name that they share, its state and its harm."""
 
 from __future__ import annotations
 
 _RETRYING_MIN = 10
+_DELIVERING = "overfull", "dying", "failing", "runs", "idle"
 
 
 def queue_of(key: bytes) -> bytes:
@@ -13,7 +14,28 @@ def queue_of(key: bytes) -> bytes:
     return name if name and tag.isdigit() and b"{" not in name else key
 
 
-def many_fail(retrying: int, dead_letters: int, finished_rate: float) -> bool:
-    """Whether so many of a queue's jobs are retrying that this is its state, rather
-    than active or with new dead letters. A busy queue always has a few."""
-    return retrying >= _RETRYING_MIN and retrying > max(finished_rate, dead_letters)
+def queue_state(
+    worst: str, retrying: float, dead_letters: float, finished_rate: float
+) -> str:
+    """Return a queue's state, from the worst state of its streams and their sums.
+
+    It is "failing", rather than active or with new dead letters, if many of its jobs
+    are retrying. A busy queue always has a few.
+    """
+    if worst not in ("dying", "runs"):
+        return worst
+    if retrying < _RETRYING_MIN or retrying <= finished_rate:
+        return worst
+    if worst == "dying" and retrying <= dead_letters:
+        return worst
+    return "failing"
+
+
+def holds_up(state: str) -> bool:
+    """Return whether this state of a group is what keeps its jobs waiting."""
+    return state not in _DELIVERING
+
+
+def harm(dead_letters: float, retrying: float, held_up: float) -> float:
+    """Count the jobs that a queue's trouble affects. Findings are ranked by this."""
+    return dead_letters + retrying + held_up

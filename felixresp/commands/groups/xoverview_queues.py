@@ -13,7 +13,7 @@ from typing import NamedTuple
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.groups.top_k import TopK
 from felixresp.engine.groups.stats.overview import STATES, State
-from felixresp.engine.partitions import many_fail
+from felixresp.engine.partitions import harm, queue_state
 
 STREAMS_MAX = 100_000  # The figures of all are in memory until they are ranked.
 TOO_MANY = b"ERR BYQUEUE ranks at most 100000 streams: narrow MATCH, or leave it out"
@@ -41,15 +41,12 @@ class Figures(NamedTuple):
         return Figures._make((min(self.state, other.state), *sums, oldest))
 
     def of_queue(self) -> Figures:
-        if self.state in (State.DYING, State.RUNS):
-            dead = int(self.dead_letters) if self.state == State.DYING else 0
-            if many_fail(int(self.retrying), dead, self.finished_rate):
-                return self._replace(state=State.FAILING, needs_attention=True)
-        return self
-
-    @property
-    def harm(self) -> float:
-        return self.dead_letters + self.retrying + self.held_up
+        """Return these sums of a queue's streams with the state of the queue."""
+        worst = STATES[self.state].decode()
+        state = queue_state(worst, self.retrying, self.dead_letters, self.finished_rate)
+        if state == worst:
+            return self
+        return self._replace(state=_RANKS[state.encode()], needs_attention=True)
 
     def filters(self) -> Iterator[bytes]:
         """The values of STATE that select it."""
@@ -122,7 +119,8 @@ class Queues:
             if not state or state in filters:
                 listed.add(ORDERS[sort](row), name, None)
             if row.needs_attention or row.dead_letters:
-                worst.add((not row.needs_attention, -row.harm, row.state), name, None)
+                harmed = harm(row.dead_letters, row.retrying, row.held_up)
+                worst.add((not row.needs_attention, -harmed, row.state), name, None)
             yield 1
             yield from listed.compact()
             yield from worst.compact()

@@ -7,6 +7,7 @@ from typing import Final
 
 from felixresp.engine.groups.stats.holds import Hold
 from felixresp.engine.groups.stats.overview import GroupStatus, State
+from felixresp.engine.partitions import holds_up
 from felixresp.engine.rates import MINUTES
 from felixresp.engine.streams.gaps import next_known
 from felixresp.engine.streams.stream import Stream
@@ -58,7 +59,7 @@ class StreamRow:
         self.state = min(self.state, group.state)
         self.needs_attention |= group.needs_attention
         self.waiting = max(self.waiting, group.waiting)
-        if group.state < State.OVERFULL or group.state == State.PAUSED:
+        if group.waiting and holds_up(group.name.decode()):
             self.held_up = max(self.held_up, group.waiting)
         self.in_progress += group.in_progress
         self.retrying += group.delayed

@@ -9,6 +9,7 @@ from enum import Enum
 from heapq import merge
 
 from felixresp.client.shortage_advice import Advice
+from felixresp.engine.partitions import harm, holds_up
 from felixresp.tools.display.escaping import printable, shell_quoted
 from felixresp.tools.display.formatting import age, counted, number, rate, timestamp
 from felixresp.tools.display.scheduling import limit_notes
@@ -156,13 +157,18 @@ def findings(overview: Overview) -> Sequence[Finding]:
     return list(merge(found, of_lists, key=_harm, reverse=True))
 
 
-def _harm(found: Finding) -> int:
-    """The jobs that are dead, retrying or held up."""
+def _harm(found: Finding) -> float:
+    """Return the harm by which the server has ranked the finding's queue."""
     if found.badge is _OLD_LETTERS:
         return 0
-    delivers = found.group.state in ("overfull", "dying", "failing")
-    held_up = 0 if delivers else found.group.waiting
-    return held_up + sum(map(_failed_jobs, found.stream.groups))
+    queue = found.stream
+    held_up = sum(map(_held_up, queue.streams)) if queue.groups else found.group.waiting
+    return harm(queue.dead_letters, queue.retrying, held_up)
+
+
+def _held_up(stream: Stream) -> int:
+    groups = stream.groups or [worst_group(stream)]
+    return max((one.waiting for one in groups if holds_up(one.state)), default=0)
 
 
 def list_finding(row: ListQueue, now: int) -> Finding:

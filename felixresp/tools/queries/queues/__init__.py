@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named, read_map
 from felixresp.client.round_trips import Command, RoundTrips, ask
-from felixresp.engine.partitions import many_fail, queue_of
+from felixresp.engine.partitions import queue_of, queue_state
 from felixresp.engine.rates import DIGITS
 from felixresp.tools.queries.details import Claim, Letter, Reason, Scheduled, Worker
 from felixresp.tools.queries.overview import (
@@ -158,14 +158,14 @@ def as_queue(name: bytes, streams: Sequence[Stream]) -> Queue:
     queue = Queue(**values)
     if [stream.key for stream in streams] != [name]:
         queue = _summed(replace(queue, key=name, partitions=streams))
-    dead = queue.dead_letters if queue.state == "dying" else 0
-    if queue.state in ("dying", "runs") and many_fail(
-        queue.retrying, dead, queue.finished_rate
-    ):
-        first, *others = sorted(queue.groups, key=lambda group: -group.delayed)
-        first = replace(first, state="failing", since=first.failing_since)
-        return replace(queue, state="failing", groups=[first, *_worst_first(others)])
-    return queue
+    state = queue_state(
+        queue.state, queue.retrying, queue.dead_letters, queue.finished_rate
+    )
+    if state == queue.state:
+        return queue
+    first, *others = sorted(queue.groups, key=lambda group: -group.delayed)
+    first = replace(first, state=state, since=first.failing_since)
+    return replace(queue, state=state, groups=[first, *_worst_first(others)])
 
 
 def _summed(queue: Queue) -> Queue:
