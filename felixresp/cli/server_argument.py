@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 from argparse import ArgumentParser, Namespace
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 
 from felixresp.client.url import FORMS, own_url
 
@@ -42,8 +43,20 @@ def parse_with_server(parser: ArgumentParser, argv: Sequence[str]) -> Namespace:
             if is_server_url(arg) and not (at and _takes_value(parser, args[at - 1])):
                 args[at] = f"--url={arg}"
                 break
-    parsed: Namespace = parser.parse_intermixed_args(args)
+    parsed: Namespace
+    if "--" in args and not _has_names(parser, args[: args.index("--")]):
+        parsed = parser.parse_args(args)  # The other method would drop this "--".
+    else:
+        parsed = parser.parse_intermixed_args(args)
     return parsed
+
+
+def _has_names(parser: ArgumentParser, args: Sequence[str]) -> bool:
+    """Whether an argument is neither a flag nor its value."""
+    return any(
+        not arg.startswith("-") and not _takes_value(parser, before)
+        for before, arg in pairwise(["", *args])
+    )
 
 
 def _takes_value(parser: ArgumentParser, arg: str) -> bool:

@@ -28,12 +28,6 @@ _NEXT_STEPS = {
     " which may also be a disk that is too slow.",
     "allocation": "Raise the memory limit of its process or container.",
 }
-_TLS_FLAGS = {
-    "ssl_ca_certs": "--cacert",
-    "ssl_ca_path": "--cacertdir",
-    "ssl_certfile": "--cert",
-    "ssl_keyfile": "--key",
-}
 _LARGEST_KEYS = "Find the largest keys", "--memkeys"
 
 
@@ -61,7 +55,7 @@ def _advice(alike: Sequence[Shortage], url: ServerUrl) -> Advice:
         text, remedies = f"{_usage(worst)} {_REFUSED}", list(_remedies(worst))
     else:
         text, remedies = f"{_REFUSED} {_NEXT_STEPS[worst.cause]}", [_LARGEST_KEYS]
-    program = _redis_cli(url, as_same_user=worst.may_configure)
+    program = shlex.join(url.redis_cli(as_same_user=worst.may_configure))
     return Advice(title, text, [(why, f"{program} {args}") for why, args in remedies])
 
 
@@ -94,26 +88,3 @@ def _size(size_bytes: int) -> str:
     if size_bytes < _MIB:
         return f"{size_bytes:,} B"
     return f"{size_bytes / _MIB:,.1f} MiB"
-
-
-def _redis_cli(url: ServerUrl, *, as_same_user: bool) -> str:
-    """Return the call of redis-cli for this server. It prompts for a password."""
-    words = ["redis-cli"]
-    if url.scheme == "unix":
-        words += ["-s", url.path]
-    else:
-        words += ["-h", url.host, "-p", str(url.port)]
-    if url.database:
-        words += ["-n", str(url.database)]
-    if url.scheme == "rediss":
-        words.append("--tls")
-        for option, flag in _TLS_FLAGS.items():
-            if option in url.options:
-                words += [flag, url.options[option]]
-        if url.options.get("ssl_cert_reqs") == "none":
-            words.append("--insecure")
-    if url.user and as_same_user:
-        words += ["--user", url.user]
-    if url.user or url.password:
-        words.append("--askpass")
-    return shlex.join(words)

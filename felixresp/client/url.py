@@ -24,6 +24,12 @@ _PASSWORD_IN_PATH = re.compile(r":.*@|@/|password=", re.IGNORECASE | re.DOTALL)
 _MAY_HAVE_AT = "username", "password", "client_name", "ssl_"
 _FALSE = "0", "f", "false", "n", "no"
 _VERIFY = {"none": ssl.CERT_NONE, "optional": ssl.CERT_OPTIONAL}
+_REDIS_CLI_FLAGS = {
+    "ssl_ca_certs": "--cacert",
+    "ssl_ca_path": "--cacertdir",
+    "ssl_certfile": "--cert",
+    "ssl_keyfile": "--key",
+}
 _MISTAKE = "the URL has a mistake:"
 _ESCAPE = (
     "write redis://USER:PASSWORD@HOST:PORT/DATABASE, and in a password %2F for /,"
@@ -72,6 +78,45 @@ class ServerUrl:
             password=_unescaped(parts.password) or options.get("password", ""),
             options=options,
         )
+
+    def without_password(self) -> str:
+        """Return a URL for the same server, database and user that may be shown."""
+        user = f"{quote(os.fsencode(self.user), safe='')}@" if self.user else ""
+        if self.scheme == "unix":
+            query = f"?db={self.database}" if self.database else ""
+            return f"unix://{user}{quote(self.path)}{query}"
+        host = quote(self.host, safe=":")
+        address = f"[{host}]:{self.port}" if ":" in host else f"{host}:{self.port}"
+        path = f"/{self.database}" if self.database else ""
+        tls = sorted(
+            (name, value)
+            for name, value in self.options.items()
+            if name.startswith("ssl_") and "pass" not in name.lower()
+        )
+        query = f"?{urlencode(tls, safe='/')}" if tls else ""
+        return f"{self.scheme}://{user}{address}{path}{query}"
+
+    def redis_cli(self, *, as_same_user: bool = True) -> list[str]:
+        """Return the call of redis-cli for this server. It prompts for a password."""
+        words = ["redis-cli"]
+        if self.scheme == "unix":
+            words += ["-s", self.path]
+        else:
+            words += ["-h", self.host, "-p", str(self.port)]
+        if self.database:
+            words += ["-n", str(self.database)]
+        if self.scheme == "rediss":
+            words.append("--tls")
+            for option, flag in _REDIS_CLI_FLAGS.items():
+                if option in self.options:
+                    words += [flag, self.options[option]]
+            if self.options.get("ssl_cert_reqs") == "none":
+                words.append("--insecure")
+        if self.user and as_same_user:
+            words += ["--user", self.user]
+        if self.user or self.password:
+            words.append("--askpass")
+        return words
 
     def tls_context(self) -> ssl.SSLContext:
         """Build the TLS context from the ``ssl_*`` options. Raises BadUrl."""

@@ -19,6 +19,7 @@ class Calls:
     """Runs tools against one server."""
 
     def __init__(self, url: str) -> None:
+        self.url = url
         self.environment = {
             **os.environ,
             "FELIXRESP_URL": url,

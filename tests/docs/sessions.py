@@ -163,7 +163,9 @@ class Stage:
             env={
                 **os.environ,
                 "PYTHONPATH": f"{ROOT}:{os.getenv('PYTHONPATH', ROOT)}",
-                "FELIXRESP_URL": f"redis://{HOST}:{self._port}",
+                "FELIXRESP_URL": "",
+                "FELIX_BIND": HOST,  # The manual's commands are for the local server.
+                "FELIX_PORT": str(self._port),
             },
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

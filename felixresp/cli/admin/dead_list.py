@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from argparse import Namespace
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -20,14 +19,14 @@ from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
-from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.reply_maps import named
-from felixresp.tools.display.escaping import printable, shell_quoted
+from felixresp.client.errors import ReplyError
+from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted, number
+from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
 from felixresp.tools.queries.overview import Overview, read_overview
-from felixresp.tools.queries.queues import ask_queues, find_queue
+from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.queries.queues.groups import as_description, describe_each
 from felixresp.tools.queries.queues.letters import reads_entries
 
@@ -85,28 +84,10 @@ def _lines(server: Client, args: Namespace) -> Iterable[str]:
         else:
             overview = server.run(ask_queues(*options))
         return _groups(terminal, overview, as_json=args.json)
-    if args.group is None:
-        args.group = _only_group(server, os.fsencode(args.key))
     selection, count = search(server, args), ALL if args.all else args.count
     if args.json:
         return map(json_line, chain.from_iterable(selection.letters(count)))
     return _letters(terminal, selection, count)
-
-
-def _only_group(server: Client, key: bytes) -> str:
-    """Return the queue's only group. Raises FatalError if it has none or several."""
-    queue = None
-    with suppress(ReplyError):  # The user may not run XOVERVIEW.
-        queue, _ = server.run(find_queue(key))
-    if queue:
-        names = [group.name for group in queue.groups]
-    else:
-        names = [named(group)["name"] for group in server.ask("XINFO", "GROUPS", key)]
-    if len(names) != 1:
-        groups = ", ".join(map(printable, names)) or "none"
-        msg = f"which group? {printable(key)} has {groups}"
-        raise FatalError(msg)
-    return os.fsdecode(names[0])
 
 
 def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterator[str]:
@@ -123,7 +104,7 @@ def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterato
     yield terminal.paint(counted(overview.dead_letters, "dead letter"), BOLD)
     if overview.retrying:
         jobs = counted(overview.retrying, "job is", "jobs are")
-        yield f"{jobs} retrying: felixresp queues --sort retrying"
+        yield f"{jobs} retrying: {hint('queues', sort='retrying')}"
     if not found:
         return
     yield ""
@@ -170,12 +151,11 @@ def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]
     if is_empty:
         yield "None found."
     if reasons and reasons[0].pattern_id and not selection.filters:
-        names = f"{shell_quoted(selection.key)} {shell_quoted(selection.group)}"
-        first = reasons[0]
+        names, first = (selection.key, selection.group), reasons[0]
         yield ""
-        job = " ".join(map(shell_quoted, (first.stream, selection.group, first.id)))
-        yield f"Show one in full: felixresp dead show {job}"
-        redrive = f"felixresp dead redrive {names} --pattern {first.pattern_id}"
+        show = hint("dead show", first.stream, selection.group, first.id)
+        yield f"Show one in full: {show}"
+        redrive = hint("dead redrive", *names, pattern=first.pattern_id)
         yield f"Retry a pattern: {redrive}"
 
 
@@ -184,9 +164,9 @@ def _retrying(selection: Search) -> Iterator[str]:
     with suppress(ReplyError):
         each = selection.server.run(describe_each(selection.keys, selection.group))
         if count := as_description(each).delayed:
-            names = " ".join(map(shell_quoted, (selection.key, selection.group)))
+            names = selection.key, selection.group
             jobs = counted(count, "job is", "jobs are")
-            yield f"{jobs} retrying: felixresp jobs list {names} --state retrying"
+            yield f"{jobs} retrying: {hint('jobs list', *names, state='retrying')}"
 
 
 def _total(selection: Search, reasons: Sequence[Reason]) -> str:

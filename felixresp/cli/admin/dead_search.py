@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
-from felixresp.cli.admin.overview_request import group_keys
+from felixresp.cli.admin.queue_argument import named_queue, require_group
 from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import Command
 from felixresp.clock import SystemClock
@@ -149,8 +149,9 @@ def search(server: Client, args: Namespace) -> Search:
     for option, ms in (("SINCE", args.since), ("UNTIL", args.until)):
         if ms is not None:
             filters[option] = ms if ms >= 0 else server_time(server) + ms
-    key, group = os.fsencode(args.key), os.fsencode(args.group)
-    return Search(server, key, group_keys(server, key, group), group, filters)
+    queue = named_queue(server, args, or_own_stream=True)
+    require_group(queue, "that could have dead letters")
+    return Search(server, queue.key, queue.group_keys, queue.group, filters)
 
 
 def server_time(server: Client) -> int:

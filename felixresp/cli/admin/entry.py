@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from felixresp.cli.admin.entry_steps import step_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.admin.overview_request import group_keys
+from felixresp.cli.admin.queue_argument import named_queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, Terminal
@@ -20,12 +20,14 @@ from felixresp.clock import SystemClock
 from felixresp.tools.display.escaping import printable, shell_quoted, value_lines
 from felixresp.tools.display.explanations import attempt_end, entry_state, long_reasons
 from felixresp.tools.display.formatting import age, timestamp
+from felixresp.tools.display.hints import hint
 from felixresp.tools.display.steps import unreadable
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.connection import Client, checked
 from felixresp.tools.queries.details import Description, EntryStory, Letter, Scheduled
 from felixresp.tools.queries.overview import Overview, Stream, exactly, read_overview
 from felixresp.tools.queries.queues import ask_each, read_rows
+from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.steps import Steps, read_steps
 
 _DESCRIPTION = "Show one job: its state, its delivery attempts and its fields."
@@ -62,22 +64,20 @@ def add_parser(commands: Subparsers) -> None:
 
 
 def show_entry(server: Client, args: Namespace) -> int:
-    key, group, id_ = map(os.fsencode, (args.key, args.group, args.id))
-    key = _stream_of(server, key, group, id_, dead="only_dead" in args)
+    queue = named_queue(server, args, or_own_stream=True)
+    group, id_ = queue.group, os.fsencode(args.id)
+    key = _stream_of(server, queue, id_, dead="only_dead" in args)
     entry = _ask(server, key, group, id_)
     _print(entry, f"{printable(key)} {printable(group)}", as_json=args.json)
     if entry.story.state == "dead" and not args.json:
-        target = f"{shell_quoted(key)} {shell_quoted(group)} {shell_quoted(id_)}"
-        print(f"\nRedrive it: felixresp dead redrive {target}")
+        print(f"\nRedrive it: {hint('dead redrive', key, group, id_)}")
     return 0
 
 
-def _stream_of(
-    server: Client, name: bytes, group: bytes, id_: bytes, *, dead: bool
-) -> bytes:
+def _stream_of(server: Client, queue: QueueGroup, id_: bytes, *, dead: bool) -> bytes:
     """The partition that has the job. If several have its ID, it is the one where the
     job is dead, if ``dead`` is set, or else unfinished."""
-    keys = group_keys(server, name, group)
+    name, group, keys = queue.key, queue.group, queue.group_keys
     if len(keys) == 1:
         return keys[0]
     replies = server.run(ask_each(keys, lambda key: ("XEXPLAIN", key, group, id_)))

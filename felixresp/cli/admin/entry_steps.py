@@ -6,20 +6,20 @@ from collections.abc import Iterator
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.tools.display.escaping import printable, reason_line, shell_quoted
+from felixresp.tools.display.escaping import printable, reason_line
 from felixresp.tools.display.formatting import counted, number, timestamp
+from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
 from felixresp.tools.display.steps import child_of, join_summary, step_kind
 from felixresp.tools.queries.steps import GROUP, Join, Steps
-from felixresp.tools.queries.text_replies import as_bytes
 
 
 def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
     if parent := steps.parent:
-        stream, entry_id = map(shell_quoted, as_bytes((parent.stream, parent.entry_id)))
+        show = hint("jobs show", parent.stream, GROUP, parent.entry_id)
         yield ""
         yield from terminal.paragraph(child_of(parent))
-        yield f"Its parent: felixresp jobs show {stream} {GROUP.decode()} {entry_id}"
+        yield f"Its parent: {show}"
     if steps.progress:
         yield ""
         yield from terminal.paragraph(f"Progress: {printable(steps.progress)}")

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 import re
 from argparse import ArgumentParser, Namespace
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from operator import attrgetter
 
+from felixresp.cli.admin.advice import advice_lines
 from felixresp.cli.admin.entry import show_entry, show_ticket
 from felixresp.cli.admin.invocation import describe, perform
 from felixresp.cli.admin.list_details import show_list
-from felixresp.cli.admin.overview_request import ask_overview
 from felixresp.cli.admin.queue_tables import group_lines, shortage_lines
 from felixresp.cli.admin.stream_details import (
     partition_lines,
@@ -29,19 +28,19 @@ from felixresp.client.errors import FatalError
 from felixresp.client.shortage_advice import advise
 from felixresp.client.shortages import ask_shortages
 from felixresp.tools.display.diagnosis import finding, worst_group
-from felixresp.tools.display.escaping import printable, shell_quoted, wrapped
+from felixresp.tools.display.escaping import printable, wrapped
 from felixresp.tools.display.explanations import (
     finished_part,
     oldest_unfinished,
     pattern_line,
-    quoted,
 )
 from felixresp.tools.display.formatting import age, counted, number, timestamp
+from felixresp.tools.display.hints import hint
 from felixresp.tools.display.scheduling import group_limits, stream_settings
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.details import Description, Position, Reason, Worker
-from felixresp.tools.queries.overview import Group, Stream, exactly
-from felixresp.tools.queries.queues import Queue, affected, find_queue, keys_with
+from felixresp.tools.queries.overview import Group, Stream, ask_overview, exactly
+from felixresp.tools.queries.queues import Queue, find_queue, keys_with
 from felixresp.tools.queries.queues.groups import (
     as_description,
     describe_each,
@@ -62,43 +61,6 @@ none, the group can be left out.
 """
 _ID = re.compile(r"[0-9]+-[0-9]+")
 _WORKERS_MAX = _REASONS_MAX = 10
-# Advice for each state: a text, and a command with {0} for the queue and the group,
-# {1} for a partition in that state and the group, and {job} for the job behind it.
-_ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
-    "full": (
-        ("See why jobs failed", "felixresp dead list {0}"),
-        ("Redrive the dead letters", "felixresp dead redrive {0} --all"),
-    ),
-    "breaker": (
-        ("Fix what makes the jobs fail; the next probe then closes the breaker", ""),
-        ("Or turn the breaker off", "redis-cli XGROUP CONFIG SET {1} breaker none"),
-    ),
-    "unread": (("Start workers, or check why they do not poll", ""),),
-    "overdue": (
-        ("See the job", "felixresp explain {job}"),
-        ("If it hangs, stop its worker", ""),
-        ("If jobs may take this long", "redis-cli XGROUP CONFIG SET {1} overdue-ms MS"),
-    ),
-    "failing": (
-        ("See why the job fails", "felixresp explain {job}"),
-        ("See the retrying jobs", "felixresp jobs list {0} --state retrying"),
-        ("Fix the cause; each job is retried when its backoff ends", ""),
-    ),
-    "behind": (("Start more workers, or check why jobs are slow", ""),),
-    "cap": (
-        (
-            "Raise the limit",
-            "redis-cli XGROUP CONFIG SET {1} max-in-flight NUMBER",
-        ),
-    ),
-    "overfull": (
-        ("See why jobs failed", "felixresp dead list {0}"),
-        ("Redrive the dead letters", "felixresp dead redrive {0} --all"),
-        ("Or discard them", "felixresp dead discard {0} --all"),
-    ),
-    "dying": (("See why jobs failed", "felixresp dead list {0} --since 1h"),),
-    "paused": (("Resume delivery", "felixresp resume {0}"),),
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +102,7 @@ def _run(server: Client, args: Namespace) -> int:
     key = os.fsencode(args.key)
     stream, now = server.run(find_queue(key))
     if stream is None:
-        lists = ask_overview(server, "MATCH", exactly(key)).lists
+        lists = server.run(ask_overview("MATCH", exactly(key))).lists
         if lists.rows:
             return show_list(server, args, lists, now)
         msg = f"there is no queue {printable(key)}"
@@ -218,8 +180,7 @@ def _groups(
     yield from stream_lines(terminal, stream, timetable, now)
     yield from setting_lines(terminal, stream_settings(stream))
     if stream.groups:
-        target = f"{shell_quoted(stream.key)} {shell_quoted(stream.groups[0].name)}"
-        yield f"Details: felixresp explain {target}"
+        yield f"Details: {hint('explain', stream.key, stream.groups[0].name)}"
 
 
 def _state(terminal: Terminal, stream: Stream, group: Group, now: int) -> Iterator[str]:
@@ -259,7 +220,7 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
     yield from stream_lines(terminal, stream, explained.timetable, now)
     settings = *stream_settings(stream), *group_limits(described.settings)
     yield from setting_lines(terminal, settings)
-    yield from _advice(explained)
+    yield from advice_lines(stream, explained.group, explained.position)
 
 
 def _outcomes(explained: Explained, now: int) -> Iterator[str]:
@@ -273,36 +234,6 @@ def _outcomes(explained: Explained, now: int) -> Iterator[str]:
         but = " and ".join(f"{number(count)} {what}" for count, what in counts if count)
         part = finished_part(explained.position, now)
         yield f"Finished  {part}{but and f', except {but}'}"
-
-
-def _advice(explained: Explained) -> Iterator[str]:
-    group, entry = explained.group, explained.position.waits_for
-    target = f"{shell_quoted(explained.stream.key)} {shell_quoted(group.name)}"
-    advice = _ADVICE.get(group.state, ())
-    if group.state == "failing" and not (group.failing_id or group.delayed):
-        advice = ()  # Its jobs run twice, and the finding has the command.
-    if group.state == "cap" and group.failing_id:  # A higher limit would fill up too.
-        advice = *_ADVICE["failing"], *advice
-    if advice:
-        yield ""
-    if group.state == "breaker" and entry and entry.last_reason:
-        yield f"Job {printable(entry.id)} failed{quoted(entry.last_reason)}."
-    name, stream = shell_quoted(group.name), explained.stream
-    key = next(iter(affected(stream, group)), stream.key)
-    job = _job_behind(stream, group)
-    for text, command in advice:
-        if job or "{job}" not in command:
-            filled = command.format(target, f"{shell_quoted(key)} {name}", job=job)
-            yield f"{text}: {filled}" if command else f"{text}."
-
-
-def _job_behind(stream: Stream, group: Group) -> str:
-    """The arguments that name the job behind the group's state, if there is one."""
-    id_of = attrgetter("longest_run_id" if group.state == "overdue" else "failing_id")
-    for key, member in stream.members(group.name).items():
-        if id_of(group) and id_of(member) == id_of(group):
-            return " ".join(map(shell_quoted, (key, group.name, id_of(group))))
-    return ""
 
 
 def _retries(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:

@@ -5,16 +5,17 @@ from __future__ import annotations
 import os
 from argparse import ArgumentParser, Namespace, RawDescriptionHelpFormatter
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from textwrap import fill
 from typing import Any
 
 from felixresp.cli.failures import fail
 from felixresp.cli.server_argument import URL_VARIABLE, parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.url import own_url
+from felixresp.client.url import BadUrl, ServerUrl, own_url
 from felixresp.system.processes import end_on_hangup
 from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.connection import Client
 
 Subparsers = Any  # The type that add_subparsers returns is private.
@@ -43,8 +44,19 @@ def describe(parser: ArgumentParser, description: str, epilog: str) -> ArgumentP
     return parser
 
 
-def _connect(args: Namespace) -> Client:
-    if url := args.url or os.environ.get(URL_VARIABLE):
+def _given_url(args: Namespace) -> str:
+    """Return the URL that was given, if any. A hint repeats that of the environment
+    without its password, which then still applies."""
+    in_environment = os.environ.get(URL_VARIABLE, "")
+    with suppress(BadUrl):
+        is_repeated = args.url == ServerUrl.parse(in_environment).without_password()
+        if is_repeated and _PASSWORD not in os.environ:
+            return in_environment
+    return args.url or in_environment
+
+
+def _connect(url: str) -> Client:
+    if url:
         return Client(url, _PASSWORD)
     is_own = _OWN_PASSWORD in os.environ and _PASSWORD not in os.environ
     return Client(own_url(os.environ), _OWN_PASSWORD if is_own else _PASSWORD)
@@ -68,8 +80,12 @@ def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:
     """Connect and run ``act``. Return its exit status, or print the error and return
     1."""
     end_on_hangup()
+    url = _given_url(args)
     try:
-        with closing(_connect(args)) as server:
+        with (
+            closing(_connect(url)) as server,
+            hints_for(server.signed_in_url, is_default=not url),
+        ):
             return act(server, args)
     except FatalError as error:
         reason = str(error)

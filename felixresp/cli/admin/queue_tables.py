@@ -20,8 +20,9 @@ from felixresp.tools.display.diagnosis import (
     stream_badge,
     timeout_advice,
 )
-from felixresp.tools.display.escaping import printable, shell_quoted, wrapped
+from felixresp.tools.display.escaping import printable, wrapped
 from felixresp.tools.display.formatting import age, counted, number, rate, timestamp
+from felixresp.tools.display.hints import hint
 from felixresp.tools.display.scheduling import held_by, limit_notes, stream_notes
 from felixresp.tools.queries.overview import Group, ListQueue, Lists, Overview, Stream
 from felixresp.tools.queries.reports.task_stats import Tasks
@@ -119,13 +120,13 @@ def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator
 
 def _next_commands(first: Finding, more: int) -> Iterator[str]:
     if more > 0:
-        yield f"and {number(more)} more: felixresp queues --state attention --all"
-    names = " ".join(
-        map(shell_quoted, filter(None, (first.stream.key, first.group.name)))
+        yield f"and {number(more)} more: {hint('queues', state='attention', all=True)}"
+    names = (
+        [first.stream.key, first.group.name] if first.group.name else [first.stream.key]
     )
-    yield f"Details: felixresp explain {names}"
+    yield f"Details: {hint('explain', *names)}"
     if first.badge.step is NextStep.RETRIES:
-        yield f"Retrying jobs: felixresp jobs list {names} --state retrying"
+        yield f"Retrying jobs: {hint('jobs list', *names, state='retrying')}"
 
 
 def _notes(

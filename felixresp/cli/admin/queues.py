@@ -8,11 +8,9 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 
 from felixresp.cli.admin import invocation, queue_tables
 from felixresp.cli.admin.missing_queue import no_queue
-from felixresp.cli.admin.overview_request import ask_overview
 from felixresp.cli.admin.tasks import failed_tasks
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
@@ -33,7 +31,13 @@ from felixresp.tools.display.escaping import printable, truncate
 from felixresp.tools.display.explanations import pattern_line
 from felixresp.tools.display.formatting import timestamp
 from felixresp.tools.queries.connection import Arg, Client
-from felixresp.tools.queries.overview import ListQueue, Overview, Stream, exactly
+from felixresp.tools.queries.overview import (
+    ListQueue,
+    Overview,
+    Stream,
+    ask_overview,
+    exactly,
+)
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.queries.queues.reasons import find_cause
 from felixresp.tools.queries.reports.task_stats import NO_TASKS, Tasks
@@ -226,7 +230,9 @@ class _View:
         if self._args.queue:  # No pattern matches just a name and its partitions.
             streams = _by_stream(queues)
         else:
-            streams = self._select(partial(ask_overview, self._server))
+            streams = self._select(
+                lambda *words: self._server.run(ask_overview(*words))
+            )
         streams = replace(streams, queues=queues.count, retrying=queues.retrying)
         names = "states", "matching", "rows", "worst"
         by_queue = {name: getattr(queues, name) for name in names}

@@ -18,6 +18,7 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.tools.display import task_stats as wording
 from felixresp.tools.display.escaping import shell_quoted
 from felixresp.tools.display.formatting import number
+from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.reports.task_stats import (
     NO_TASKS,
@@ -143,7 +144,7 @@ def outage_lines(
         yield ""
         yield from _outage(terminal, row, now)
     if len(rows) > count:
-        yield f"and {number(len(rows) - count)} more: felixresp tasks"
+        yield f"and {number(len(rows) - count)} more: {hint('tasks')}"
 
 
 def _outage(terminal: Terminal, row: TaskRow, now: int) -> Iterator[str]:
@@ -153,12 +154,17 @@ def _outage(terminal: Terminal, row: TaskRow, now: int) -> Iterator[str]:
     yield from terminal.paragraph(wording.outage_size(row, now))
     yield from terminal.paragraph(wording.task_reason(row))
     if row.queue and row.group and not row.is_cut:
-        queue, group, task = map(shell_quoted, (row.queue, row.group, row.task))
-        selection = f"{queue} {group} --task {task}"
         if row.failed > row.dead:
-            yield f"  Retry now: felixresp jobs run {selection}"
+            yield f"  Retry now: {_for_task('jobs run', row)}"
         if row.dead:
-            yield f"  Retry dead letters: felixresp dead redrive {selection}"
+            yield f"  Retry dead letters: {_for_task('dead redrive', row)}"
+
+
+def _for_task(command: str, row: TaskRow) -> str:
+    names = row.queue or b"", row.group or b""
+    if row.task:
+        return hint(command, *names, task=row.task)
+    return hint(command, *names, no_task=True)
 
 
 def _cells(row: TaskRow, now: int) -> Sequence[str]:

@@ -7,6 +7,7 @@ from argparse import Namespace
 
 from felixresp.cli.admin.confirmation import add_yes
 from felixresp.cli.admin.invocation import Subparsers, describe
+from felixresp.cli.admin.queue_argument import add_queue, named_queue
 from felixresp.cli.jobs.change_many import add_selection, change_matching
 from felixresp.cli.jobs.change_one import change_one
 from felixresp.cli.jobs.filters import (
@@ -14,7 +15,7 @@ from felixresp.cli.jobs.filters import (
     refuse_empty_filters,
     refuse_empty_ids,
 )
-from felixresp.cli.jobs.lookup import add_queue, find_queue, named_job
+from felixresp.cli.jobs.lookup import named_job
 from felixresp.client.errors import FatalError
 from felixresp.tools.queries.connection import Client
 
@@ -58,7 +59,7 @@ def _run(server: Client, args: Namespace) -> int:
     if is_many == (args.id is not None) or (args.limit is not None and not is_many):
         msg = "name one job, or else select jobs: by --task, --pattern, --text or --all"
         raise FatalError(msg)
-    queue = find_queue(server, args)
+    queue = named_queue(server, args)
     if is_many:
         return change_matching(server, queue, args)
     job = named_job(server, queue, os.fsencode(args.id))

@@ -8,11 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from felixresp.cli.admin.confirmation import confirmed
-from felixresp.cli.jobs.filters import (
-    add_filters,
-    read_filter,
-)
-from felixresp.cli.jobs.lookup import Queue
+from felixresp.cli.admin.queue_argument import queue_name
+from felixresp.cli.jobs.filters import add_filters, read_filter
 from felixresp.cli.jobs.summary import complete
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
@@ -22,6 +19,7 @@ from felixresp.tools.display.formatting import number
 from felixresp.tools.queries.bulk.action import STATES, Action
 from felixresp.tools.queries.bulk.survey import SELECTION_MAX, Selection
 from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.queues.lookup import QueueGroup
 
 # By name, because Windows has no SIGHUP.
 _STOP_SIGNALS = [s for s in signal.Signals if s.name in ("SIGINT", "SIGTERM", "SIGHUP")]
@@ -44,7 +42,7 @@ def add_selection(parser: ArgumentParser) -> None:
     )
 
 
-def change_matching(server: Client, queue: Queue, args: Namespace) -> int:
+def change_matching(server: Client, queue: QueueGroup, args: Namespace) -> int:
     selection = Selection(queue.keys, queue.group, args.state, read_filter(args))
     if args.limit is not None:
         if not 0 < args.limit <= SELECTION_MAX:
@@ -56,9 +54,9 @@ def change_matching(server: Client, queue: Queue, args: Namespace) -> int:
 
 
 def change_selection(
-    server: Client, queue: Queue, selection: Selection, args: Namespace
+    server: Client, queue: QueueGroup, selection: Selection, args: Namespace
 ) -> int:
-    rows = [("Queue", queue.name), *bulk.filter_rows(selection.filter)]
+    rows = [("Queue", queue_name(queue)), *bulk.filter_rows(selection.filter)]
     action = Action(args.change, selection)
     question = bulk.command(args.change, selection.count, selection.state)
     if selection.count and not args.json and (args.dry_run or not args.yes):

@@ -8,7 +8,6 @@ from argparse import Namespace
 from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.jobs.change_many import change_selection
 from felixresp.cli.jobs.listing import job_table
-from felixresp.cli.jobs.lookup import Queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
@@ -18,9 +17,10 @@ from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.changing import APPLIES, JobChange
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.jobs import Job
+from felixresp.tools.queries.queues.lookup import QueueGroup
 
 
-def change_one(server: Client, queue: Queue, job: Job, args: Namespace) -> int:
+def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> int:
     wording = CHANGES[args.change]
     if job.state not in APPLIES[args.change]:
         msg = f"{printable(job.id)} is {job.state}. {wording.refusal}"

@@ -8,7 +8,7 @@ from itertools import chain
 
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.jobs.lookup import find_streams
+from felixresp.cli.admin.queue_argument import existing_queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.client.errors import FatalError
 from felixresp.tools.display.escaping import printable
@@ -50,7 +50,8 @@ def add_parser(commands: Subparsers) -> None:
 
 
 def _run(server: Client, args: Namespace) -> int:
-    streams, now = find_streams(server, name := os.fsencode(args.key))
+    found = existing_queue(server, args.key)
+    name, streams, now = found.key, found.queue.streams, found.now
     task, positional, named, *pairs = map(
         os.fsencode, (args.task, args.args, args.kwargs, *args.field)
     )

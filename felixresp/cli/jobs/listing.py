@@ -8,11 +8,9 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.cli.admin.entry import show_entry
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.jobs.filters import (
-    add_filters,
-    read_filter,
-)
-from felixresp.cli.jobs.lookup import add_job, add_queue, find_queue, named_job
+from felixresp.cli.admin.queue_argument import add_queue, named_queue, queue_name
+from felixresp.cli.jobs.filters import add_filters, read_filter
+from felixresp.cli.jobs.lookup import add_job, named_job
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
@@ -71,7 +69,7 @@ def _list(server: Client, args: Namespace) -> int:
     if not 0 < args.count <= _COUNT_MAX:
         msg = f"--count must be between 1 and {_COUNT_MAX}"
         raise FatalError(msg)
-    queue, filter_ = find_queue(server, args), read_filter(args)
+    queue, filter_ = named_queue(server, args), read_filter(args)
     parts: Sequence[Sequence[str]] = [(state,) for state in STATES]
     state = args.state or ("" if filter_.pattern is None else "retrying")
     if state or filter_:
@@ -91,7 +89,7 @@ def _list(server: Client, args: Namespace) -> int:
         for job in jobs:
             print(json_line(job))
     elif not jobs:
-        print(f"No jobs of {queue.name} match.")
+        print(f"No jobs of {queue_name(queue)} match.")
     else:
         print(*job_table(Terminal(), jobs, queue.now), sep="\n")
         if has_more:
@@ -123,7 +121,7 @@ def job_table(terminal: Terminal, jobs: Sequence[Job], now: int) -> Iterator[str
 
 
 def _show(server: Client, args: Namespace) -> int:
-    queue = find_queue(server, args)
+    queue = named_queue(server, args)
     job = named_job(server, queue, os.fsencode(args.id))
     if args.json:
         steps = server.run(read_steps(job.key, job.id, job.fields))

@@ -5,11 +5,8 @@ from __future__ import annotations
 from argparse import Namespace
 
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.jobs.filters import (
-    add_filters,
-    read_filter,
-)
-from felixresp.cli.jobs.lookup import add_queue, find_queue
+from felixresp.cli.admin.queue_argument import add_queue, named_queue, queue_name
+from felixresp.cli.jobs.filters import add_filters, read_filter
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
@@ -54,14 +51,14 @@ def complete(server: Client, survey: Survey) -> None:
 
 
 def _run(server: Client, args: Namespace) -> int:
-    queue = find_queue(server, args)
+    queue = named_queue(server, args)
     summary = Summary(queue.keys, queue.group, args.state, read_filter(args))
     complete(server, summary)
     if args.json:
         for group in summary.groups:
             print(json_line(group))
         return 0
-    print(f"{counted(summary.count, f'{args.state} job')} in {queue.name}")
+    print(f"{counted(summary.count, f'{args.state} job')} in {queue_name(queue)}")
     if not (groups := summary.groups[:_SHOWN]):
         return 0
     columns = [

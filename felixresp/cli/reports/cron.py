@@ -18,6 +18,7 @@ from felixresp.client.errors import FatalError
 from felixresp.engine.partitions import queue_of
 from felixresp.tools.display import reports
 from felixresp.tools.display.escaping import printable, shell_quoted
+from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.reports.cron import CronRow, cron_request, read_cron_page
@@ -159,7 +160,8 @@ def _only(rows: Sequence[CronRow], key: bytes, name: bytes) -> CronRow:
     ]
     if len(found) == 1:
         return found[0]
-    msg = f"{printable(key)} has no cron schedule {printable(name)}: see felixresp cron"
+    msg = f"{printable(key)} has no cron schedule {printable(name)}"
+    msg += f": see {hint('cron list')}"
     if found:
         names = (
             f"{shell_quoted(r.key)} {shell_quoted(r.name)}" for r in found[:_NAMES]

@@ -10,8 +10,9 @@ from heapq import merge
 
 from felixresp.client.shortage_advice import Advice
 from felixresp.engine.partitions import harm, holds_up
-from felixresp.tools.display.escaping import printable, shell_quoted
+from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import age, counted, number, rate, timestamp
+from felixresp.tools.display.hints import redis_hint
 from felixresp.tools.display.scheduling import limit_notes
 from felixresp.tools.display.task_stats import tasks_headline
 from felixresp.tools.queries.overview import Group, ListQueue, Overview, Stream
@@ -273,8 +274,7 @@ def timeout_advice(stream: Stream, group: Group) -> Sequence[tuple[str, str]]:
     keys = [key for key, one in stream.members(group.name).items() if one.ran_twice]
     if not keys:
         return ()
-    names = f"{shell_quoted(keys[0])} {shell_quoted(group.name)}"
-    command = f"redis-cli XGROUP CONFIG SET {names}"
+    command = redis_hint("XGROUP", "CONFIG", "SET", keys[0], group.name)
     return (
         ("If workers stay connected", f"{command} claims-follow connection"),
         (

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from felixresp.client.job_format import job_id_at, job_id_of
 from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition_keys
 from felixresp.tools.queries.connection import Arg
-from felixresp.tools.queries.overview import Stream
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 STATES = "running", "retrying", "suspended", "waiting", "scheduled"
@@ -86,16 +85,6 @@ def stream_for(name: bytes, keys: Sequence[bytes], fields: Fields) -> bytes:
         raise ValueError(msg)
     key: bytes = as_bytes(partition_for(as_text(name), count, as_text(together)))
     return key
-
-
-def with_group(streams: Sequence[Stream], name: bytes) -> Sequence[Stream]:
-    """Leave out the streams that are known to have only other groups."""
-    return [
-        stream
-        for stream in streams
-        if len(stream.groups) < stream.group_count
-        or name in ([group.name for group in stream.groups] or [name])
-    ] or streams
 
 
 def new_fields(

@@ -13,6 +13,8 @@ from typing import Any
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
+from felixresp.client.round_trips import RoundTrips, ask
+from felixresp.tools.queries.text_replies import as_bytes
 
 # A request for just the server's time. A user who may inspect queues does not always
 # have permission to run TIME.
@@ -185,9 +187,15 @@ def exactly(name: bytes) -> bytes:
     return _GLOB_CHARACTERS.sub(rb"\\\g<0>", name)
 
 
-def lacks_lists(error: ReplyError) -> bool:
-    """Whether this answer to XOVERVIEW ... LISTS is that of a server without lists."""
-    return "syntax error" in str(error)
+def ask_overview(*options: bytes | str | int) -> RoundTrips[Overview]:
+    """Run XOVERVIEW with lists, unless the server is too old to have them."""
+    try:
+        (reply,) = yield from ask(("XOVERVIEW", *options, "LISTS"))
+    except ReplyError as error:
+        if "syntax error" not in str(error):
+            raise
+        (reply,) = yield from ask(("XOVERVIEW", *options))
+    return read_overview(as_bytes(reply))
 
 
 def read_overview(reply: Any) -> Overview:

@@ -31,7 +31,6 @@ from felixresp.client.shortage_advice import Advice, advise
 from felixresp.client.shortages import ask_shortages
 from felixresp.client.url import ServerUrl
 from felixresp.tools.queries.connection import Arg
-from felixresp.tools.queries.overview import lacks_lists
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 _POOL_SIZE = 4  # Concurrent requests per user.
@@ -120,7 +119,7 @@ class Backend:
             "socket_connect_timeout": _CONNECT_S,
             "socket_timeout": None,  # Each request has its own timeout.
         }
-        self._url = replace(ServerUrl.parse(url), user=user, password=password)
+        self.url = replace(ServerUrl.parse(url), user=user, password=password)
         self._connections = [_Connection(options) for _ in range(_POOL_SIZE)]
         self._idle: asyncio.LifoQueue[_Connection] = asyncio.LifoQueue()
         for connection in self._connections:
@@ -152,7 +151,7 @@ class Backend:
 
     async def shortages(self) -> list[Advice]:
         """Return advice if the server's memory or disk is full."""
-        return advise(await self.run(ask_shortages()), self._url)
+        return advise(await self.run(ask_shortages()), self.url)
 
     async def _send(self, request: _Request, timeout_s: float) -> Any:
         try:
@@ -168,15 +167,6 @@ class Backend:
             raise ReplyError(str(error)) from None
         except (RedisError, OSError) as error:  # TimeoutError is an OSError.
             raise Unreachable(str(error)) from None
-
-    async def ask_overview(self, *options: Arg) -> Any:
-        """Run XOVERVIEW with lists, unless the server is too old to have them."""
-        try:
-            return await self.ask("XOVERVIEW", *options, "LISTS")
-        except ReplyError as error:
-            if not lacks_lists(error):
-                raise
-        return await self.ask("XOVERVIEW", *options)
 
     async def authenticate(self) -> None:
         """Raise SignedOut if the server rejects the credentials."""

@@ -21,7 +21,7 @@ from prometheus_client.metrics_core import (
 )
 from prometheus_client.registry import Collector
 
-from felixresp.tools.queries.overview import Group, Overview, Stream, read_overview
+from felixresp.tools.queries.overview import Group, Overview, Stream
 
 WORST = 20  # Worst streams that get their own series.
 NAMED_MAX = 200  # Streams matching --metrics-match that get their own series.
@@ -148,7 +148,7 @@ class _ReplyCollector(Collector):
         if self._replies:
             info, *overviews = self._replies
             yield from _of_server(_fields(info))
-            yield from _of_queues([read_overview(each) for each in overviews])
+            yield from _of_queues(overviews)
 
 
 def _fields(info: bytes) -> Mapping[str, str]:

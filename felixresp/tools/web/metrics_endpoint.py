@@ -5,6 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from felixresp.client.errors import ReplyError
+from felixresp.tools.queries.overview import ask_overview
 from felixresp.tools.web.access.login import Login
 from felixresp.tools.web.backend import SignedOut, Unreachable
 from felixresp.tools.web.metrics import exposition, overview_options
@@ -22,7 +23,7 @@ class MetricsEndpoint:
             async with self._login.basic_auth(request) as server:
                 replies = [await server.ask("INFO")]
                 replies += [
-                    await server.ask_overview(*each) for each in self._overviews
+                    await server.run(ask_overview(*each)) for each in self._overviews
                 ]
         except SignedOut:
             headers = {"WWW-Authenticate": 'Basic realm="felixresp"'}

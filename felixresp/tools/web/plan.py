@@ -10,7 +10,6 @@ from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.queues.letters import reads_entries
 from felixresp.tools.web.dead_letters.letter_filter import LetterFilter
 from felixresp.tools.web.links import Value
-from felixresp.tools.web.target import Target
 from felixresp.tools.web.visit import Visit
 
 
@@ -40,7 +39,8 @@ class Plan:
 
     do: str
     key: bytes
-    target: Target
+    keys: Sequence[bytes]
+    group: bytes
     ids: Sequence[bytes]
     filters: LetterFilter
     count: int = 0
@@ -53,16 +53,10 @@ class Plan:
             raise ValueError(do)
         ids = visit.names("id") if visit.text("which") != "match" else ()
         key = visit.name("key")
-        if ids:
-            target = Target(list(_by_stream(key, ids)), visit.name("group"))
-        else:
-            target = await Target.find(visit)
+        queue = await visit.queue(or_own_stream=True)
+        keys = list(_by_stream(key, ids)) or queue.group_keys
         filters = LetterFilter.read(visit, now)
-        return cls(do, key, target, ids, filters, visit.number("count"))
-
-    @property
-    def group(self) -> bytes:
-        return self.target.group
+        return cls(do, key, keys, queue.group, ids, filters, visit.number("count"))
 
     @property
     def action(self) -> Action:
@@ -102,7 +96,7 @@ class Plan:
     async def count_matches(self, visit: Visit) -> int:
         start = "XDLQ", self.do.upper()
         which = self.group, "ALL", *self.filters.arguments(), "DRYRUN"
-        return sum([await visit.ask(*start, key, *which) for key in self.target.keys])
+        return sum([await visit.ask(*start, key, *which) for key in self.keys])
 
     def values(self) -> Mapping[str, Value | None]:
         """Return the query values that show the confirmation again."""

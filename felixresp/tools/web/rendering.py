@@ -18,6 +18,7 @@ from felixresp.tools.display import (
     steps,
     task_stats,
 )
+from felixresp.tools.display.hints import hint, redis_hint
 from felixresp.tools.display.lists import element_line
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.steps import GROUP
@@ -63,6 +64,8 @@ class Rendering:
         self._templates.globals |= {
             "chart": chart,
             "counted": formatting.counted,
+            "hint": hint,
+            "redis_hint": redis_hint,
             "link": lambda route, **values: link(root, route, values),
             "attempt_end": explanations.attempt_end,
             "badge": diagnosis.badge,

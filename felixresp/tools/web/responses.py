@@ -10,6 +10,8 @@ from aiohttp import web
 from felixresp.client.errors import ReplyError
 from felixresp.clock import SystemClock, seconds
 from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.hints import hints_for
+from felixresp.tools.queries.queues.lookup import MISSING
 from felixresp.tools.web.access.sessions import Session
 from felixresp.tools.web.backend import NotAllowed, Unreachable
 from felixresp.tools.web.links import link, name_from_url
@@ -24,7 +26,6 @@ _NOTE_S = 60
 _PAGE_S = 30
 _CACHED_MAX = 256 * 1024  # Pages with more characters are not cached.
 _FLASH_ID = "told"  # The query parameter with a flash message's ID.
-_MISSING = ("No such", "NOGROUP", "The XGROUP subcommand requires")
 _UNKNOWN = "unknown "  # The start of the error for an unsupported command.
 
 
@@ -95,8 +96,10 @@ class Responses:
             "token": session.token,
             "user": session.user,
         }
+        with hints_for(session.server.url):
+            text = self._rendering.render(page.template, {**frame, **page.context})
         return web.Response(
-            text=self._rendering.render(page.template, {**frame, **page.context}),
+            text=text,
             status=503 if is_stale else page.status,
             content_type="text/html",
         )
@@ -128,7 +131,7 @@ class Responses:
             return Message(403, f"{_GROUP} is not accessible", text, code)
         if not isinstance(error, ReplyError):
             return Message(400, "Invalid link")
-        if code.startswith(_MISSING):
+        if code.startswith(MISSING):
             text = "It was removed or renamed."
             return Message(404, f"{_GROUP} no longer exists", text)
         if code.startswith(_UNKNOWN):

@@ -125,7 +125,7 @@ def test_a_group_must_be_named_if_there_are_several(queue: Queue, call: Calls) -
     done = call("dead", "list", "mail")
 
     assert done.returncode == 1
-    assert done.stderr == "felixresp: which group? mail has archive\\x1b, senders\n"
+    assert done.stderr == "felixresp: name one of the groups: archive\\x1b, senders\n"
 
 
 def test_an_entry_is_shown_with_its_attempts_and_fields(
@@ -146,7 +146,10 @@ def test_an_entry_is_shown_with_its_attempts_and_fields(
         "  }",
         "picture  89 50 4e 47 0d 0a (6 bytes)",
     ]
-    assert lines[-1] == f"Redrive it: felixresp dead redrive mail senders {id_}"
+    assert (
+        lines[-1]
+        == f"Redrive it: felixresp dead redrive mail senders {id_} --url {call.url}"
+    )
     entry = call.json("dead", "show", "mail", "senders", id_)
     assert entry["fields"] == [
         ["body", '{"order":1.10}'],

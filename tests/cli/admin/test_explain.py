@@ -70,7 +70,7 @@ def test_each_group_has_its_sentence(client: Redis, call: Calls) -> None:
     assert [line for line in lines if "mail" in line] == [
         "● Active  mail senders",
         "  Idle  mail archive",
-        "Details: felixresp explain mail senders",
+        f"Details: felixresp explain mail senders --url {call.url}",
     ]
     assert {group["name"] for group in call.json("explain", "mail")["groups"]} == {
         "senders",

@@ -56,7 +56,7 @@ def test_what_needs_a_look_comes_first(client: Redis, call: Calls) -> None:
     assert lines[0].startswith("1 of 3 queues needs attention  ")
     assert lines[2] == "‖ Paused  mail senders"
     assert lines[3].startswith("  3 jobs are waiting, the oldest for ")
-    assert lines[4] == "Details: felixresp explain mail senders"
+    assert lines[4] == f"Details: felixresp explain mail senders --url {call.url}"
     ageless = [re.sub(r"\d+ s\b", "0 s", line) for line in lines[7:]]
     assert cells([re.sub(r"0\.\d+", "RATE", line) for line in ageless]) == [
         [

@@ -170,7 +170,7 @@ def test_pause_takes_the_name_or_a_partition(mail):
     assert "Idle" in mail.call("explain mail:{x}")
     mail.call("resume mail --yes")
     assert paused() == []
-    assert "NOGROUP" in mail.call("pause mail nobody --yes", 1)
+    assert "no group nobody; it has g" in mail.call("pause mail nobody --yes", 1)
 
 
 def test_the_pages_of_dead_letters_have_each_once(mail):

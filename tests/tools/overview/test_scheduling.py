@@ -130,7 +130,7 @@ def test_an_open_breaker_is_told_with_what_to_do(tools):
     assert tools.metrics()["streams breaker"] == 1
     text = tools.call("explain s")
     assert "Job 1-0 failed: “503”." in text
-    tools.ask(re.search("redis-cli (.+)", text)[1])
+    tools.ask(re.search("redis-cli .+ (XGROUP .+)", text)[1])
     assert "1 queue is healthy" in tools.call("queues")
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from felixresp.tools.queries.overview import Overview, read_overview
 from felixresp.tools.web import metrics
 from tests.support.needs import require
 
@@ -36,10 +37,10 @@ def row(key: bytes, *groups: bytes, state: bytes = b"runs") -> Sequence[Any]:
     return [b"key", key, b"length", 7, b"added", 8, b"groups", shown]
 
 
-def overview(*rows: Sequence[Any], streams: int = 0) -> Sequence[Any]:
+def overview(*rows: Sequence[Any], streams: int = 0) -> Overview:
     states = [b"stuck", 1, b"runs", 2, b"look", 1, b"dead", 1]
     counts = [b"streams", streams or len(rows), b"states", states, b"oldest", 2500]
-    return [*counts, b"added-rate", b"0.5", b"rows", list(rows)]
+    return read_overview([*counts, b"added-rate", b"0.5", b"rows", list(rows)])
 
 
 def samples(*replies: Any) -> Mapping[str, float]:

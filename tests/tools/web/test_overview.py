@@ -13,7 +13,7 @@ def test_a_new_server_says_how_to_begin(reader: Reader) -> None:
     found = reader.get("/")
 
     assert "No queues yet" in found.text
-    assert "redis-cli XADD" in found.text
+    assert "XADD mail" in found.text
 
 
 def test_what_needs_a_look_is_told_with_the_button_that_helps(

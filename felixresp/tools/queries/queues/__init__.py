@@ -54,34 +54,23 @@ class Queue(Stream):
         return self.partitions or (self,)
 
 
-def stream_requests(name: bytes) -> list[tuple[str | bytes | int, ...]]:
-    """A partition's own key stands for that partition alone."""
+def find_queue(name: bytes) -> RoundTrips[tuple[Queue | None, int]]:
+    """Return the queue, if it exists, and the server's time. A partition's own key
+    stands for that partition alone."""
     patterns = [exactly(name)]
     if b"{" not in name:
         patterns.append(exactly(name) + b":{[0-9]*}")
-    count = STREAMS_MAX + 1
-    return [("XOVERVIEW", "MATCH", each, "COUNT", count) for each in patterns]
-
-
-def read_streams(name: bytes, replies: Iterable[Any]) -> tuple[list[Stream], int]:
-    """The queue's streams by key, and the server's time. Raises ValueError."""
-    overviews = [read_overview(reply) for reply in replies]
+    replies = yield from ask(
+        *(("XOVERVIEW", "MATCH", each, "COUNT", STREAMS_MAX + 1) for each in patterns)
+    )
+    overviews = [read_overview(reply) for reply in as_bytes(replies)]
     rows = [row for overview in overviews for row in overview.rows]
     streams = [row for row in rows if name in (row.key, queue_of(row.key))]
     if len(streams) > STREAMS_MAX:
         msg = f"the queue has more than {STREAMS_MAX:,} partitions: name one of them"
-        raise ValueError(msg)
-    return sorted(streams, key=lambda row: (len(row.key), row.key)), overviews[-1].now
-
-
-def find_queue(name: bytes) -> RoundTrips[tuple[Queue | None, int]]:
-    """The queue, if it exists, and the server's time."""
-    replies = as_bytes((yield from ask(*stream_requests(name))))
-    try:
-        streams, now = read_streams(name, replies)
-    except ValueError as error:
-        raise ReplyError(str(error)) from None
-    return as_queue(name, streams) if streams else None, now
+        raise ReplyError(msg)
+    streams.sort(key=lambda row: (len(row.key), row.key))
+    return as_queue(name, streams) if streams else None, overviews[-1].now
 
 
 def keys_with(queue: Stream, group: bytes) -> Sequence[bytes]:

@@ -33,6 +33,10 @@ def describe_each(
     return {key: read_map(Description, reply) for key, reply in replies.items()}
 
 
+def describe_group(keys: Sequence[bytes], group: bytes) -> RoundTrips[Description]:
+    return as_description((yield from describe_each(keys, group)))
+
+
 def as_description(described: Mapping[bytes, Description]) -> Description:
     """The sums. Positions and settings are those of the partition in the worst state.
     It is paused if all are, and allows what all allow."""

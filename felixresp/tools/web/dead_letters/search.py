@@ -10,8 +10,8 @@ from felixresp.engine.groups.dlq.reasons import summary_of
 from felixresp.tools.display.escaping import whole_characters
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.queues.letters import LetterScan, cursor_after
+from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.web.dead_letters.letter_filter import LetterFilter
-from felixresp.tools.web.target import Target
 from felixresp.tools.web.visit import Visit
 
 ROWS = 20
@@ -24,14 +24,14 @@ class Search:
     the matches."""
 
     def __init__(
-        self, target: Target, filters: LetterFilter, start: bytes, *, all_: bool
+        self, target: QueueGroup, filters: LetterFilter, start: bytes, *, all_: bool
     ) -> None:
         self.filters = filters
         self.letters: list[Letter] = []
         self.next = b""  # The next page's cursor, if there is one.
         self.is_done = False
         self.scan = LetterScan(
-            target.keys, target.group, filters.arguments(), start, _brief
+            target.group_keys, target.group, filters.arguments(), start, _brief
         )
         self._all = all_
         self._lock = Lock()

@@ -26,7 +26,7 @@ async def change(visit: Visit) -> Redirect:
     try:
         if plan.may_grow and (count := await plan.count_matches(visit)) > plan.count:
             return Redirect("ask", plan.values(), _count_grew(plan, count))
-        for key in plan.target.keys:
+        for key in plan.keys:
             command = plan.command(key, limit - done)
             reply = await visit.session.server.ask(*command, timeout_s=_TIMEOUT_S)
             done += reply if isinstance(reply, int) else 0
@@ -36,7 +36,7 @@ async def change(visit: Visit) -> Redirect:
     except ReplyError as error:
         title = f"Nothing was {plan.action.done}."
         if streams_done:
-            share = f"{number(streams_done)} of {number(len(plan.target.keys))}"
+            share = f"{number(streams_done)} of {number(len(plan.keys))}"
             title = f"{plan.action.done.capitalize()} in only {share} partitions."
         return Redirect(*back, refusal(title, user, error))
     except Unreachable:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from felixresp.tools.display.escaping import printable, shell_quoted
+from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted
-from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.details import Description
+from felixresp.tools.queries.queues.groups import describe_group
 from felixresp.tools.web.plan import Plan
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
@@ -23,7 +23,8 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         values = {**plan.route_values(), **plan.filters.values()}
         text = "Select some dead letters, or all that match."
         return Redirect("dead", values, Flash("Nothing was selected.", text))
-    keys, group = plan.target.keys, await plan.target.describe(visit)
+    keys = plan.keys
+    group = await visit.session.server.run(describe_group(keys, plan.group))
     if plan.action.permission not in group.allowed:
         user = visit.session.user or "default"
         return Message(
@@ -48,7 +49,7 @@ async def question(visit: Visit) -> Page | Redirect | Message:
             *_rows(plan, group, now),
         ],
         "trial": TRIAL if plan.do == "redrive" and plan.count > TRIAL else 0,
-        "command": " ".join(map(_quoted, arguments)),
+        "command": arguments,
     }
     return Page("question.html", context, now)
 
@@ -94,7 +95,7 @@ def _redrive_effect(plan: Plan, group: Description) -> str:
     letters_max = int(group.settings.get("max-dead-letters", 0))
     is_enough = group.dead_letters - plan.amount < letters_max
     resumes = "dead-letters" in group.blocked_by and is_enough
-    if resumes and list(plan.target.keys) == [plan.key]:
+    if resumes and list(plan.keys) == [plan.key]:
         left = counted(group.dead_letters - plan.amount, "dead letter")
         text += (
             f" Delivery to {printable(plan.group)} resumes at once, with {left} left."
@@ -113,7 +114,3 @@ def _discard_effect(plan: Plan) -> str:
         "The jobs leave the dead-letter queue permanently, and are not delivered to"
         f" {name} again."
     )
-
-
-def _quoted(word: Arg) -> str:
-    return shell_quoted(word if isinstance(word, bytes) else str(word).encode())

@@ -17,8 +17,7 @@ from felixresp.tools.queries.bulk.survey import Group, Summary
 from felixresp.tools.queries.changing import APPLIES
 from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.finding import AmbiguousID, find_job
-from felixresp.tools.queries.jobs import EVERYWHERE, Filter, Job, with_group
-from felixresp.tools.queries.queues import read_streams, stream_requests
+from felixresp.tools.queries.jobs import EVERYWHERE, Filter, Job
 from felixresp.tools.web.links import Value
 from felixresp.tools.web.visit import Message, Page, Visit
 
@@ -30,6 +29,8 @@ _GROUPS_SHOWN = 30
 
 @dataclass(frozen=True, slots=True)
 class Queue:
+    """What the pages on jobs show of a queue, and what the user may do in it."""
+
     key: bytes  # Its name.
     keys: Sequence[bytes]  # Of its streams.
     name: bytes | None  # Of the group; None for a stream without groups.
@@ -48,19 +49,11 @@ class Queue:
 
 
 async def find_queue(visit: Visit) -> Queue:
-    """Raises ReplyError if the queue is missing."""
-    key = visit.name("key")
-    replies = [await visit.ask(*request) for request in stream_requests(key)]
-    found, now = read_streams(key, replies)
-    if not found:
-        msg = "No such key"
-        raise ReplyError(msg)
-    name = next((group.name for stream in found for group in stream.groups), None)
-    if name is not None and "group" in visit.values:
-        name = visit.name("group")
-    streams = with_group(found, name or b"")
+    """Count the jobs of the request's queue. Raises ReplyError if it is missing."""
+    found = await visit.queue()
+    name = found.group if found.group_names else None
     counts, allowed = Counter({"waiting": 0, "scheduled": 0}), list[str]()
-    for stream in streams:
+    for stream in found.streams:
         counts["scheduled"] += stream.scheduled
         if name is None or not stream.groups:
             counts["waiting"] += stream.length
@@ -73,7 +66,7 @@ async def find_queue(visit: Visit) -> Queue:
         allowed += *group.allowed_on_jobs, *group.allowed_on_many_jobs
     if name is None:  # The server tells the permissions only for a group.
         allowed = ["run", "cancel", "enqueue", "runmany", "cancelmany"]
-    return Queue(key, [stream.key for stream in streams], name, counts, allowed, now)
+    return Queue(found.key, found.keys, name, counts, allowed, found.now)
 
 
 async def named_job(visit: Visit, queue: Queue) -> Job | Message | None:

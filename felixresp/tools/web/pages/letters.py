@@ -8,11 +8,12 @@ from dataclasses import dataclass, replace
 from felixresp.clock import seconds
 from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
 from felixresp.tools.queries.queues import ask_each, read_rows
+from felixresp.tools.queries.queues.groups import describe_group
 from felixresp.tools.queries.queues.letters import START, reads_entries
+from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.queues.reasons import count_letters
 from felixresp.tools.web.dead_letters.letter_filter import AGES, CAUSES, LetterFilter
 from felixresp.tools.web.dead_letters.search import ROWS, Search
-from felixresp.tools.web.target import Target
 from felixresp.tools.web.visit import Page, Visit
 
 _REASONS_SHOWN = 20
@@ -47,10 +48,15 @@ class _PageState:
 
 
 async def letters(visit: Visit) -> Page:
-    target = await Target.find(visit)
+    target = await visit.queue(or_own_stream=True)
+    if "group" not in visit.values and target.group_names:
+        fullest = max(target.queue.groups, key=lambda one: one.dead_letters)
+        target = replace(target, group=fullest.name)
     began_s = seconds()
     now = await visit.now()
-    group = await target.describe(visit)
+    group = await visit.session.server.run(
+        describe_group(target.group_keys, target.group)
+    )
     filters = LetterFilter.read(visit, now)
     found = await _find(visit, target, filters.fixed(now), group.dead_letters)
     reasons, search = found.reasons, found.search
@@ -88,11 +94,11 @@ async def letters(visit: Visit) -> Page:
 
 
 async def _find(
-    visit: Visit, target: Target, filters: LetterFilter, total: int
+    visit: Visit, target: QueueGroup, filters: LetterFilter, total: int
 ) -> _PageState:
     """Resume this page's search, or start one. ``total`` is the unfiltered count."""
     start = visit.name("from")
-    name = f"letters {target.keys} {target.group!r} {filters.values()} {start!r}"
+    name = f"letters {target.group_keys} {target.group!r} {filters.values()} {start!r}"
     found = visit.session.cache.use(name)
     if isinstance(found, _PageState) and not found.search.is_done:
         return found
@@ -104,11 +110,11 @@ async def _find(
 
 
 async def _reasons(
-    visit: Visit, target: Target, filters: LetterFilter, total: int
+    visit: Visit, target: QueueGroup, filters: LetterFilter, total: int
 ) -> Reasons:
     """Count by pattern, ignoring the pattern, text and task filters. The result is
     cached, as counting a million dead letters is slow."""
-    run, keys, group = visit.session.server.run, target.keys, target.group
+    run, keys, group = visit.session.server.run, target.group_keys, target.group
     scans = await run(
         ask_each(keys, lambda key: ("XDLQ", "SCAN", key, group, 0, "COUNT", 1))
     )

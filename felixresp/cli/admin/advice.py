@@ -1,0 +1,72 @@
+"""What ``felixresp explain`` suggests for each state of a group."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from operator import attrgetter
+
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.explanations import quoted
+from felixresp.tools.display.hints import hint, redis_hint
+from felixresp.tools.queries.details import Position
+from felixresp.tools.queries.overview import Group, Stream
+from felixresp.tools.queries.queues import affected
+
+
+def advice_lines(queue: Stream, group: Group, position: Position) -> Iterator[str]:
+    by_state, entry = _advice_by_state(queue, group), position.waits_for
+    advice = by_state.get(group.state, ())
+    if group.state == "failing" and not (group.failing_id or group.delayed):
+        advice = ()  # Its jobs run twice, and the finding has the command.
+    if group.state == "cap" and group.failing_id:  # A higher limit would fill up too.
+        advice = *by_state["failing"], *advice
+    if advice:
+        yield ""
+    if group.state == "breaker" and entry and entry.last_reason:
+        yield f"Job {printable(entry.id)} failed{quoted(entry.last_reason)}."
+    yield from advice
+
+
+def _advice_by_state(queue: Stream, group: Group) -> Mapping[str, Sequence[str]]:
+    names = queue.key, group.name
+    partition = next(iter(affected(queue, group)), queue.key)
+    configure = redis_hint("XGROUP", "CONFIG", "SET", partition, group.name)
+    redrive = [
+        f"See why jobs failed: {hint('dead list', *names)}",
+        f"Redrive the dead letters: {hint('dead redrive', *names, all=True)}",
+    ]
+    return {
+        "full": redrive,
+        "breaker": [
+            "Fix what makes the jobs fail; the next probe then closes the breaker.",
+            f"Or turn the breaker off: {configure} breaker none",
+        ],
+        "unread": ["Start workers, or check why they do not poll."],
+        "overdue": [
+            *_see_job("See the job", queue, group),
+            "If it hangs, stop its worker.",
+            f"If jobs may take this long: {configure} overdue-ms MS",
+        ],
+        "failing": [
+            *_see_job("See why the job fails", queue, group),
+            f"See the retrying jobs: {hint('jobs list', *names, state='retrying')}",
+            "Fix the cause; each job is retried when its backoff ends.",
+        ],
+        "behind": ["Start more workers, or check why jobs are slow."],
+        "cap": [f"Raise the limit: {configure} max-in-flight NUMBER"],
+        "overfull": [
+            *redrive,
+            f"Or discard them: {hint('dead discard', *names, all=True)}",
+        ],
+        "dying": [f"See why jobs failed: {hint('dead list', *names, since='1h')}"],
+        "paused": [f"Resume delivery: {hint('resume', *names)}"],
+    }
+
+
+def _see_job(text: str, queue: Stream, group: Group) -> Sequence[str]:
+    """Return the line for the job behind the group's state, if there is one."""
+    id_of = attrgetter("longest_run_id" if group.state == "overdue" else "failing_id")
+    for key, member in queue.members(group.name).items():
+        if id_of(group) and id_of(member) == id_of(group):
+            return [f"{text}: {hint('explain', key, group.name, id_of(group))}"]
+    return []

@@ -1,0 +1,100 @@
+"""Find the consumer group that a command line or a link means."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.reply_maps import named
+from felixresp.client.round_trips import RoundTrips
+from felixresp.clock import SystemClock
+from felixresp.tools.queries.overview import Group, Stream
+from felixresp.tools.queries.queues import (
+    Queue,
+    ask_each_if_possible,
+    find_queue,
+    keys_with,
+)
+
+# How the errors for a missing stream or group begin.
+MISSING = "No such", "NOGROUP", "The XGROUP subcommand requires"
+
+
+@dataclass(frozen=True, slots=True)
+class QueueGroup:
+    """One consumer group, in all streams of a queue."""
+
+    queue: Queue
+    group: bytes  # Empty for a queue without groups.
+    now: int
+    overview_error: str = ""  # If set, only the queue's own stream is known.
+
+    @property
+    def key(self) -> bytes:
+        return self.queue.key
+
+    @property
+    def group_names(self) -> Sequence[bytes]:
+        """The queue's groups, as far as the server lists them."""
+        return [group.name for group in self.queue.groups]
+
+    @property
+    def lacks_group(self) -> bool:
+        """Whether the queue is known to have only other groups."""
+        streams, names = self.queue.streams, self.group_names
+        is_whole = all(len(one.groups) >= one.group_count for one in streams)
+        return bool(names) and is_whole and self.group not in names
+
+    @property
+    def group_keys(self) -> Sequence[bytes]:
+        """The keys of the streams that have the group."""
+        return keys_with(self.queue, self.group)
+
+    @property
+    def streams(self) -> Sequence[Stream]:
+        """The streams with the group's jobs: also those that no group reads yet."""
+        keys = set(self.group_keys)
+        return [one for one in self.queue.streams if one.key in keys or not one.groups]
+
+    @property
+    def keys(self) -> Sequence[bytes]:
+        return [stream.key for stream in self.streams]
+
+
+def find_group(
+    name: bytes, group: bytes | None, tolerated: tuple[type[ReplyError], ...] = ()
+) -> RoundTrips[QueueGroup | None]:
+    """Find a queue with this group, or with its first one if ``group`` is None.
+
+    XOVERVIEW may be refused, to this user or for a shard that is down. If its error is
+    ``tolerated``, the stream with the queue's name stands for the queue.
+    """
+    overview_error = ""
+    try:
+        queue, now = yield from find_queue(name)
+    except tolerated as error:
+        overview_error = str(error)
+        queue, now = (yield from _own_stream(name)), SystemClock().wall_ms()
+    if queue is None:
+        yield from _raise_if_hidden(name, group or b"")
+        return None
+    if group is None:
+        group = queue.groups[0].name if queue.groups else b""
+    return QueueGroup(queue, group, now, overview_error)
+
+
+def _own_stream(name: bytes) -> RoundTrips[Queue]:
+    found = yield from ask_each_if_possible(
+        [name], lambda key: ("XINFO", "GROUPS", key)
+    )
+    groups = [Group(named(row)["name"]) for row in found.get(name, ())]
+    return Queue(key=name, groups=groups, group_count=len(groups))
+
+
+def _raise_if_hidden(name: bytes, group: bytes) -> RoundTrips[None]:
+    """Raise the server's error for a key that XOVERVIEW leaves out although it may
+    exist: one that the user may not read, or of another type."""
+    (reply,) = yield [("XGROUP", "DESCRIBE", name, group)]
+    if isinstance(reply, ReplyError) and not str(reply).startswith(MISSING):
+        raise reply
