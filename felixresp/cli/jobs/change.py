@@ -1,4 +1,4 @@
-"""``felixresp jobs run``, ``cancel`` and ``dead-letter``: their flags."""
+"""``felixresp jobs run``, ``retry``, ``cancel`` and ``dead-letter``: their flags."""
 
 from __future__ import annotations
 
@@ -17,10 +17,12 @@ from felixresp.cli.jobs.filters import (
 )
 from felixresp.cli.jobs.lookup import named_job
 from felixresp.client.errors import FatalError
+from felixresp.tools.queries.bulk.action import STATES_OF
 from felixresp.tools.queries.connection import Client
 
 _SUMMARIES = {
     "run": "run scheduled, retrying or suspended jobs now",
+    "retry": "run failed jobs again now: retrying ones and dead letters",
     "cancel": "delete unfinished jobs; running code is not killed",
     "dead-letter": "move retrying or scheduled jobs to the dead-letter queue",
 }
@@ -29,10 +31,10 @@ examples:
   felixresp jobs {0} mail 1797906491730-0
   felixresp jobs {0} mail 01a29bd4c552e0a1b6f3d98c47e25a10 --yes
   felixresp jobs {0} mail --task shop.send --pattern 5f0c2a9e
-  felixresp jobs {0} mail --state scheduled --all
+  felixresp jobs {0} mail --state {1} --all
 
-Name one job, or select the retrying or scheduled jobs of all partitions by
-filters or with --all. The command counts them and asks once. It changes only
+Name one job, or select the jobs of all partitions by filters or with --all.
+The command counts them, shows three, and asks once. It changes only
 the jobs that it has counted, and exits with 1 if something was refused.
 """
 
@@ -40,22 +42,23 @@ the jobs that it has counted, and exits with 1 if something was refused.
 def add_parsers(commands: Subparsers) -> None:
     for change, summary in _SUMMARIES.items():
         command = commands.add_parser(change, help=summary)
-        describe(command, f"{summary.capitalize()}.", _EPILOG.format(change))
+        epilog = _EPILOG.format(change, STATES_OF[change][1])
+        describe(command, f"{summary.capitalize()}.", epilog)
         add_queue(command)
         command.add_argument(
             "id", nargs="?", help="one job's entry ID or ticket, or its own ID"
         )
-        add_selection(command)
+        add_selection(command, change)
         add_yes(command)
         command.set_defaults(act=_run, change=change)
 
 
 def _run(server: Client, args: Namespace) -> int:
     refuse_empty_filters(args)
+    refuse_empty_ids(args.group if args.id is None else args.id)
     is_many = bool(args.all or read_filter(args))
     if args.id is None and not is_many:  # The group was left out.
         args.group, args.id = None, args.group
-    refuse_empty_ids(args.id)
     if is_many == (args.id is not None) or (args.limit is not None and not is_many):
         msg = "name one job, or else select jobs: by --task, --pattern, --text or --all"
         raise FatalError(msg)

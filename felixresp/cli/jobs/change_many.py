@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import signal
 from argparse import ArgumentParser, Namespace
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.admin.queue_argument import queue_name
 from felixresp.cli.jobs.filters import add_filters, read_filter
+from felixresp.cli.jobs.listing import job_table
 from felixresp.cli.jobs.summary import complete
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
-from felixresp.client.errors import FatalError
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.tools.display import bulk
 from felixresp.tools.display.formatting import number
-from felixresp.tools.queries.bulk.action import STATES, Action
+from felixresp.tools.queries.bulk.action import STATES_OF, Action
 from felixresp.tools.queries.bulk.survey import SELECTION_MAX, Selection
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.queues.lookup import QueueGroup
@@ -25,12 +26,16 @@ from felixresp.tools.queries.queues.lookup import QueueGroup
 _STOP_SIGNALS = [s for s in signal.Signals if s.name in ("SIGINT", "SIGTERM", "SIGHUP")]
 
 
-def add_selection(parser: ArgumentParser) -> None:
+def _default_states(change: str) -> Sequence[str]:
+    return STATES_OF[change] if change == "retry" else ("retrying",)
+
+
+def add_selection(parser: ArgumentParser, change: str) -> None:
+    default = " and ".join(_default_states(change))
     parser.add_argument(
         "--state",
-        choices=STATES,
-        default=STATES[0],
-        help="the state of the jobs to select (default: retrying)",
+        choices=STATES_OF[change],
+        help=f"the state of the jobs to select (default: {default})",
     )
     add_filters(parser)
     parser.add_argument(
@@ -43,13 +48,23 @@ def add_selection(parser: ArgumentParser) -> None:
 
 
 def change_matching(server: Client, queue: QueueGroup, args: Namespace) -> int:
-    selection = Selection(queue.keys, queue.group, args.state, read_filter(args))
+    states = [args.state] if args.state else _default_states(args.change)
+    selection = Selection(queue.keys, queue.group, states, read_filter(args))
     if args.limit is not None:
         if not 0 < args.limit <= SELECTION_MAX:
             msg = f"--limit must be between 1 and {SELECTION_MAX}"
             raise FatalError(msg)
         selection.limit = args.limit
-    complete(server, selection)
+    try:
+        complete(server, selection)
+    except ReplyError as error:
+        if "dead" not in states or not bulk.is_too_old(error):
+            raise
+        msg = (
+            "nothing was changed: the server is too old to select dead letters here;"
+            " use --state retrying, and 'felixresp dead redrive' for the dead letters"
+        )
+        raise FatalError(msg) from None
     return change_selection(server, queue, selection, args)
 
 
@@ -58,11 +73,12 @@ def change_selection(
 ) -> int:
     rows = [("Queue", queue_name(queue)), *bulk.filter_rows(selection.filter)]
     action = Action(args.change, selection)
-    question = bulk.command(args.change, selection.count, selection.state)
+    question = bulk.question(args.change, selection)
     if selection.count and not args.json and (args.dry_run or not args.yes):
-        rows.append(("Effect", bulk.effect(args.change, selection.state)))
+        rows.append(("Effect", bulk.effect(args.change, selection)))
         rows.append(("Not affected", bulk.scope(selection)))
         print(*(f"{name:<14}{text}" for name, text in rows), "", sep="\n")
+        _print_examples(server, selection, queue.now)
     if selection.count and not args.dry_run:
         if not confirmed(f"{question}?", args):
             print("Nothing was changed.")
@@ -71,12 +87,23 @@ def change_selection(
     if args.json:
         print(_json(action))
     elif not selection.count:
-        print(f"No {selection.state} jobs match.")
+        print(f"No {bulk.states(selection)} jobs match.")
+        others = [one for one in STATES_OF[args.change] if one not in selection.states]
+        if others and not args.state:
+            print(f"Other jobs are selected only by --state: {', '.join(others)}.")
     elif args.dry_run:
         print(f"{question}: nothing was changed in this dry run.")
     else:
         print(bulk.outcome(action), *bulk.remarks(action), sep="\n")
     return 0 if args.dry_run or action.is_whole else 1
+
+
+def _print_examples(server: Client, selection: Selection, now: int) -> None:
+    if jobs := server.run(selection.examples()):
+        print(*job_table(Terminal(), jobs, now, selection.filter.text), sep="\n")
+        if more := selection.count - len(jobs):
+            print(f"and {number(more)} more")
+        print()
 
 
 def _perform(server: Client, action: Action) -> None:

@@ -24,6 +24,11 @@ def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> 
     wording = CHANGES[args.change]
     if job.state not in APPLIES[args.change]:
         msg = f"{printable(job.id)} is {job.state}. {wording.refusal}"
+        if job.state == "dead":
+            msg += " For a dead letter, use 'jobs retry' or 'dead discard'."
+        raise FatalError(msg)
+    if job.state == "dead" and not job.fields:
+        msg = f"{printable(job.id)} cannot be retried: its entry was deleted"
         raise FatalError(msg)
     if args.change == "dead-letter":  # Its output is an account, also for one job.
         selection = Selection.of(queue.group, job.state, [job])

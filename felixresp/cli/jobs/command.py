@@ -17,7 +17,7 @@ def parser() -> ArgumentParser:
 def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
     command = Parser(
         prog="felixresp jobs",
-        description="List and search the jobs of a queue; run them now, cancel them,"
+        description="List and search the jobs of a queue; run, retry or cancel them,"
         " make them dead letters, or enqueue one.",
     )
     commands = command.add_subparsers(required=True, metavar="COMMAND")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
 
@@ -18,9 +19,11 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.engine.partitions import queue_of
 from felixresp.tools.display.escaping import printable, reason_line, value_lines
 from felixresp.tools.display.jobs import content, progress
+from felixresp.tools.display.matches import match_of
 from felixresp.tools.queries.bulk.listing import QueueScan
 from felixresp.tools.queries.connection import Client
-from felixresp.tools.queries.jobs import EVERYWHERE, STATES, Job
+from felixresp.tools.queries.jobs import EVERYWHERE, STATES, Filter, Job
+from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.steps import read_steps
 
 _LIST = (
@@ -43,13 +46,18 @@ examples:
   felixresp jobs show mail 01a29bd4c552e0a1b6f3d98c47e25a10 --json
 """
 _COUNT_MAX = 100_000
+_NEWER_STATES = "suspended", "cancelling", "dead"
+_MORE = "There are more: raise --count, or search with --text."
+_MORE_MATCH = "There are more, which a change by this filter takes too: raise --count."
 
 
 def add_parsers(commands: Subparsers) -> None:
     command = commands.add_parser("list", help="list or search jobs")
     describe(command, _LIST, _LIST_EPILOG)
     add_queue(command)
-    command.add_argument("--state", choices=STATES, help="only jobs in this state")
+    command.add_argument(
+        "--state", choices=(*STATES, "dead"), help="only jobs in this state"
+    )
     add_filters(command)
     command.add_argument(
         "--count",
@@ -70,34 +78,77 @@ def _list(server: Client, args: Namespace) -> int:
         msg = f"--count must be between 1 and {_COUNT_MAX}"
         raise FatalError(msg)
     queue, filter_ = named_queue(server, args), read_filter(args)
-    parts: Sequence[Sequence[str]] = [(state,) for state in STATES]
-    state = args.state or ("" if filter_.pattern is None else "retrying")
-    if state or filter_:
-        parts = [(state,) if state else EVERYWHERE]
-    jobs, has_more = list[Job](), False
-    for states in parts:
-        scan = QueueScan(queue.keys, queue.group, states, filter_, args.count + 1)
-        try:
-            while not scan.is_done:
-                server.run(scan.step())
-        except ReplyError as error:  # Before 0.4.0 no job is suspended.
-            if "suspended" not in states or str(error) != "syntax error":
-                raise
-        jobs += scan.jobs[: args.count]
-        has_more |= len(scan.jobs) > args.count
+    if filter_ and not args.state:
+        lists = [_search(server, queue, filter_, args.count + 1)]
+    else:
+        scan = _scan if args.state == "dead" else _scan_if_known
+        states = [args.state] if args.state else STATES
+        lists = [scan(server, queue, one, filter_, args.count + 1) for one in states]
+    jobs = [job for some in lists for job in some[: args.count]]
+    has_more = any(len(some) > args.count for some in lists)
+    more = _MORE_MATCH if filter_ else _MORE
     if args.json:
         for job in jobs:
-            print(json_line(job))
+            print(_job_json(job, filter_.text))
+        if has_more and sys.stderr.isatty():
+            print(more, file=sys.stderr)
     elif not jobs:
         print(f"No jobs of {queue_name(queue)} match.")
     else:
-        print(*job_table(Terminal(), jobs, queue.now), sep="\n")
+        print(*job_table(Terminal(), jobs, queue.now, filter_.text), sep="\n")
         if has_more:
-            print("There are more: raise --count, or search with --text.")
+            print(more)
     return 0
 
 
-def job_table(terminal: Terminal, jobs: Sequence[Job], now: int) -> Iterator[str]:
+def _search(
+    server: Client, queue: QueueGroup, filter_: Filter, count: int
+) -> list[Job]:
+    """Search all states. Those that a change takes by default come first, so that
+    other jobs do not crowd them out of the list."""
+    states = ["retrying", "dead", "suspended"]
+    if filter_.pattern != b"":  # Or else every job that has not failed would match.
+        states += "cancelling", *EVERYWHERE
+    found: dict[tuple[bytes, bytes], Job] = {}
+    for state in states:
+        for job in _scan_if_known(server, queue, state, filter_, count):
+            found.setdefault((job.key, job.id), job)
+        if len(found) >= count:
+            break
+    return list(found.values())
+
+
+def _scan(
+    server: Client, queue: QueueGroup, state: str, filter_: Filter, count: int
+) -> list[Job]:
+    scan = QueueScan(queue.keys, queue.group, [state], filter_, count)
+    while not scan.is_done:
+        server.run(scan.step())
+    return scan.jobs
+
+
+def _scan_if_known(
+    server: Client, queue: QueueGroup, state: str, filter_: Filter, count: int
+) -> list[Job]:
+    """Like _scan(), but find nothing in a state that an older server does not list."""
+    try:
+        return _scan(server, queue, state, filter_, count)
+    except ReplyError as error:
+        if state not in _NEWER_STATES or str(error) != "syntax error":
+            raise
+    return []
+
+
+def _job_json(job: Job, text: bytes) -> str:
+    if not text:
+        return json_line(job)
+    return json_line(job, found_in=match_of(text, job.fields, job.reason).place)
+
+
+def job_table(
+    terminal: Terminal, jobs: Sequence[Job], now: int, text: bytes = b""
+) -> Iterator[str]:
+    """Draw the jobs, and where each has the ``text`` that they were searched for."""
     columns = [
         Column("Entry"),
         Column("State", is_name=True),
@@ -114,9 +165,14 @@ def job_table(terminal: Terminal, jobs: Sequence[Job], now: int) -> Iterator[str
             row.insert(0, printable(job.key))
     if any(job.reason for job in jobs):
         has_waits = any(job.state == "suspended" for job in jobs)
-        columns.append(Column("Reason" if has_waits else "Last failure", is_name=True))
+        title = "Reason" if has_waits else "Last failure"
+        columns.append(Column(title, is_name=True, drop_order=1 if text else 0))
         for row, job in zip(rows, jobs, strict=True):
             row.append(reason_line(job.reason))
+    if text:
+        columns.append(Column("Found in", is_name=True))
+        for row, job in zip(rows, jobs, strict=True):
+            row.append(str(match_of(text, job.fields, job.reason)))
     return terminal.table(columns, rows)
 
 

@@ -1,4 +1,4 @@
-"""``felixresp jobs summary``: the retrying or scheduled jobs, by task and reason."""
+"""``felixresp jobs summary``: the jobs in one state, by task and reason."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from felixresp.cli.output.terminal import Terminal
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.explanations import pattern_line
 from felixresp.tools.display.formatting import counted, number, timestamp
-from felixresp.tools.queries.bulk.action import STATES
+from felixresp.tools.queries.bulk.action import STATES_OF
 from felixresp.tools.queries.bulk.survey import Summary, Survey
 from felixresp.tools.queries.connection import Client
 
 _DESCRIPTION = (
     "Count the retrying jobs of a queue by task and by the pattern of their reasons, or"
-    " the scheduled jobs by task."
+    " those in another state."
 )
 _EPILOG = """
 examples:
@@ -36,7 +36,10 @@ def add_parser(commands: Subparsers) -> None:
     describe(command, _DESCRIPTION, _EPILOG)
     add_queue(command)
     command.add_argument(
-        "--state", choices=STATES, default=STATES[0], help="default: retrying"
+        "--state",
+        choices=STATES_OF["cancel"],
+        default="retrying",
+        help="default: retrying",
     )
     add_filters(command)
     command.set_defaults(act=_run)
@@ -52,7 +55,7 @@ def complete(server: Client, survey: Survey) -> None:
 
 def _run(server: Client, args: Namespace) -> int:
     queue = named_queue(server, args)
-    summary = Summary(queue.keys, queue.group, args.state, read_filter(args))
+    summary = Summary(queue.keys, queue.group, [args.state], read_filter(args))
     complete(server, summary)
     if args.json:
         for group in summary.groups:
@@ -64,9 +67,9 @@ def _run(server: Client, args: Namespace) -> int:
     columns = [
         Column("Jobs"),
         Column("Task", is_name=True),
-        Column("Since (UTC)" if args.state == "retrying" else "First due (UTC)"),
+        Column("First due (UTC)" if args.state == "scheduled" else "Since (UTC)"),
     ]
-    if args.state == "retrying":
+    if args.state == "retrying" or any(one.pattern for one in groups):
         columns += Column("Pattern", is_name=True), Column("Reason", is_name=True)
     rows = [
         [

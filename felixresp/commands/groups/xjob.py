@@ -40,6 +40,7 @@ from felixresp.engine.groups.cancelling import kept_entry, request_kill
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.intervention import (
     CANCELLING,
+    DEAD,
     RETRYING,
     RUNNING,
     SCHEDULED,
@@ -55,7 +56,7 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Map, Reply
 
 _ADD = b"xjob|add"
-_STATES = WAITING, SCHEDULED, RUNNING, RETRYING, SUSPENDED, CANCELLING, ALL
+_STATES = WAITING, SCHEDULED, RUNNING, RETRYING, SUSPENDED, CANCELLING, DEAD, ALL
 _CURSOR = re.compile(rb"[0-9a-f]{1,64}")
 _COUNT = 20
 _IDS_MAX = 200  # A batch takes no more.
@@ -154,9 +155,22 @@ def kill(ctx: Context, args: Args) -> Reply:
 
 def _change_many(change: Callable[[Batch], Reply], ctx: Context, args: Args) -> Reply:
     key, name = args.bytes(), args.bytes()
+    return change(_batch(ctx, key, name, args))
+
+
+def cancel_many(ctx: Context, args: Args) -> Reply:
+    key, name, state = args.bytes(), args.bytes(), b""
+    if args.peek().lower() in (WAITING, SUSPENDED) and args.remaining() > 1:
+        state = args.bytes().lower()
+    return _batch(ctx, key, name, args, state).cancel()
+
+
+def _batch(
+    ctx: Context, key: bytes, name: bytes, args: Args, state: bytes = b""
+) -> Batch:
     ids = [args.id() for _ in range(min(args.remaining(), _IDS_MAX))]
     stream, group = _queue(ctx, key, name)
-    return change(ctx.at_once(partial(Batch, ctx, stream, group, ids)))
+    return ctx.at_once(partial(Batch, ctx, stream, group, ids, state))
 
 
 def add(ctx: Context, args: Args) -> Reply:
@@ -199,6 +213,8 @@ def _scanner(args: Args) -> tuple[Scan, bytes]:
             filter_ = filter_._replace(task=args.bytes())
         elif option == b"PATTERN":
             filter_ = filter_._replace(pattern=args.bytes())
+        elif option == b"REASONS":
+            filter_ = filter_._replace(reasons=True)
         elif option in (_JUSTID, _SUMMARY) and not form:
             form = option
         else:
@@ -257,11 +273,11 @@ ROWS: tuple[Row, ...] = (
         cancel, 5, "write @stream @manage", one_key("RW delete", at=2),
         "stream", "0.3.0", "O(log N)",
         "Deletes a scheduled, waiting, retrying or suspended job."),
-    Row("XJOB|CANCELMANY key group id [id ...]",
-        partial(_change_many, Batch.cancel), -5, "write @stream @manage",
+    Row("XJOB|CANCELMANY key group [WAITING | SUSPENDED] id [id ...]",
+        cancel_many, -5, "write @stream @manage",
         one_key("RW access delete", at=2),
         "stream", "0.4.0", "O(log N) for each job",
-        "Deletes scheduled or retrying jobs."),
+        "Deletes scheduled or retrying jobs, or waiting or suspended ones."),
     Row("XJOB|DEADLETTER key group id [id ...]",
         partial(_change_many, Batch.dead_letter), -5, "write @stream @manage",
         one_key("RW access update", at=2),
@@ -290,8 +306,8 @@ ROWS: tuple[Row, ...] = (
         "Makes scheduled or retrying jobs due now.",
         tips="nondeterministic_output"),
     Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | SUSPENDED"
-        " | CANCELLING | ALL> cursor [COUNT count] [TEXT text] [TASK name]"
-        " [PATTERN pattern] [JUSTID | SUMMARY]",
+        " | CANCELLING | DEAD | ALL> cursor [COUNT count] [TEXT text] [TASK name]"
+        " [PATTERN pattern] [REASONS] [JUSTID | SUMMARY]",
         scan, -6, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(N) where N is the number of jobs read",
         "Returns a page of the jobs in one state, and the next cursor."),

@@ -47,10 +47,15 @@ _FULL = (
 
 class Batch:
     """The first of the IDs, and the jobs among them that are scheduled or wait for
-    another attempt. Creating it raises NotResident."""
+    another attempt, or else have ``state``. Creating it raises NotResident."""
 
     def __init__(
-        self, ctx: Context, stream: Stream, group: Group | None, ids: Sequence[EntryID]
+        self,
+        ctx: Context,
+        stream: Stream,
+        group: Group | None,
+        ids: Sequence[EntryID],
+        state: bytes,
     ) -> None:
         self._ctx, self._stream, self._group = ctx, stream, group
         limit, footprint = ctx.settings.maxmemory, ctx.keyspace.footprint
@@ -60,18 +65,18 @@ class Batch:
         self._ids = ids = _affordable(stream, group, ids)
         stream.resident_groups()
         need(stream, ids)
-        self._scheduled = stream.schedule.among(ids) if stream.schedule else []
-        self._failed = {
+        schedule = None if state else stream.schedule
+        self._scheduled = schedule.among(ids) if schedule else []
+        self._in_stream = {
             id_: entry
             for id_ in ids
-            if group and (id_ in group.delayed or id_ in group.owed)
-            if (entry := stream.entry(id_))
+            if _is_taken(stream, group, id_, state) and (entry := stream.entry(id_))
         }
 
     def run(self) -> Reply:
         ctx, group = self._ctx, self._group
         done = self._append()
-        if group and (ids := [id_ for id_ in self._failed if id_ in group.delayed]):
+        if group and (ids := [id_ for id_ in self._in_stream if id_ in group.delayed]):
             intervention.end_delays(group, ids, ctx.now_ms)
             done |= {id_: id_ for id_ in ids}
         return self._reply(
@@ -102,7 +107,7 @@ class Batch:
             ctx.at_once(
                 partial(intervention.dead_letter_new, group, new, reason, ctx.now_ms)
             )
-        intervention.dead_letter(group, list(self._failed), ctx.now_ms)
+        intervention.dead_letter(group, list(self._in_stream), ctx.now_ms)
         rows = {}
         for id_, entry in self._entries().items():
             letter = listed[ids.get(id_, id_)]
@@ -113,7 +118,7 @@ class Batch:
         return [format_id(id_), reason, _task_fields(entry), int(self._has_room)]
 
     def _entries(self) -> dict[EntryID, bytes]:
-        return self._failed | {one.ticket: one.entry for one in self._scheduled}
+        return self._in_stream | {one.ticket: one.entry for one in self._scheduled}
 
     def _keep(self, count: int, refusal: bytes) -> None:
         """End the batch before its job number ``count + 1``."""
@@ -125,8 +130,8 @@ class Batch:
         beyond = [id_ for id_ in dict.fromkeys(self._ids) if id_ in jobs][count]
         self._ids = self._ids[: self._ids.index(beyond)]
         kept = set(self._ids)
-        self._failed = {
-            id_: entry for id_, entry in self._failed.items() if id_ in kept
+        self._in_stream = {
+            id_: entry for id_, entry in self._in_stream.items() if id_ in kept
         }
         self._scheduled = [one for one in self._scheduled if one.ticket in kept]
 
@@ -141,7 +146,7 @@ class Batch:
         return self._ctx.at_once(partial(append, self._ctx.wall_ms))
 
     def _reply(self, action: str, rows: dict[EntryID, Reply]) -> Reply:
-        if self._group is not None and self._failed:
+        if self._group is not None and self._in_stream:
             self._group.prune_delays(len(rows))
         if rows:
             jobs = f"{len(rows)} jobs"
@@ -149,6 +154,18 @@ class Batch:
                 jobs = f"job {format_id(next(iter(rows))).decode()}"
             log_action(self._ctx, action.format(jobs), self._stream.key, None)
         return [rows.pop(id_, None) for id_ in self._ids]
+
+
+def _is_taken(stream: Stream, group: Group | None, id_: EntryID, state: bytes) -> bool:
+    """Whether a batch changes this entry, if the stream has it."""
+    if not state:
+        return group is not None and (id_ in group.delayed or id_ in group.owed)
+    # The entry is deleted for all groups, so none may be running it.
+    if any(id_ in g.pending and g.is_claimed(id_) for g in stream.groups.values()):
+        return False
+    if group is not None and id_ in group.owed and group.ended_suspended(id_):
+        return True  # A suspended job waits for a worker whenever it is woken.
+    return intervention.job_state(group, id_) == state
 
 
 def _affordable(

@@ -18,6 +18,7 @@ from felixresp.engine.groups.dlq.reasons import pattern_id, pattern_of
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.intervention import (
     CANCELLING,
+    DEAD,
     RETRYING,
     RUNNING,
     SUSPENDED,
@@ -51,6 +52,7 @@ class Filter(NamedTuple):
     text: bytes = b""
     task: bytes | None = None
     pattern: bytes | None = None  # The pattern of the reason, or its ID.
+    reasons: bool = False  # Whether it reads them in every state.
 
 
 def task_of(entry: bytes) -> bytes:
@@ -72,8 +74,10 @@ class Scan:
         self.work = 0
         self.wanted = count  # Jobs still to be found.
         self._state = state
-        self._text, self._task, self._pattern = filter_
+        self._text, self._task, self._pattern, reasons = filter_
+        self._reads_reasons = reasons or state in (RETRYING, SUSPENDED, DEAD)
         self._has_pattern: dict[bytes, bool] = {}  # By reason.
+        self._next_pending = -1  # Kept, as finding it may pass over many ended IDs.
         self._sorted: list[EntryID] | None = None
 
     def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:
@@ -84,7 +88,7 @@ class Scan:
             self.position = None
             return ()
         node, jobs = stream.nodes[at], []
-        has_reasons = group is not None and self._state in (RETRYING, SUSPENDED)
+        has_reasons = self._reads_reasons and self._may_have_reasons(group, node)
         if self._may_have_text(stream, node) or has_reasons:
             view = stream.view(node)
             for position in range(view.position(start), node.count):
@@ -101,6 +105,9 @@ class Scan:
             return start if self._state in (ALL, WAITING) else MAX_ID + 1
         if self._state == ALL:
             return start
+        if self._state == DEAD:
+            letter = next(group.dead_letters.between(start, MAX_ID), None)
+            return MAX_ID + 1 if letter is None else letter.id
         if self._state == WAITING:
             masks = group.passed_over.masks
             at = bisect_left(masks, start, key=lambda mask: mask.node.last)
@@ -133,6 +140,17 @@ class Scan:
 
     def _has_state(self, group: Group | None, id_: EntryID) -> bool:
         return self._state == ALL or self._state == job_state(group, id_)
+
+    def _may_have_reasons(self, group: Group | None, node: Node) -> bool:
+        """Whether one of the node's entries is pending, or a dead letter."""
+        if group is None:
+            return False
+        if self._state not in (ALL, WAITING):  # _lowest() has chosen the node for that.
+            return True
+        if self._next_pending < node.first:
+            self._next_pending = next(group.pending_from(node.first), MAX_ID + 1)
+        letters = group.dead_letters.between(node.first, node.last)
+        return self._next_pending <= node.last or next(letters, None) is not None
 
     def _may_have_text(self, stream: Stream, node: Node) -> bool:
         """A search of the whole payload rules out most nodes. Raises NotResident."""

@@ -19,7 +19,7 @@ from felixresp.engine.streams import unique
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
 
-WAITING, SCHEDULED = b"waiting", b"scheduled"
+WAITING, SCHEDULED, DEAD = b"waiting", b"scheduled", b"dead"
 RUNNING, RETRYING, SUSPENDED = b"running", b"retrying", b"suspended"
 CANCELLING = b"cancelling"
 
@@ -35,7 +35,7 @@ def job_state(group: Group | None, id_: EntryID) -> bytes:
     if id_ in group.pending:
         return CANCELLING if cancel_of(group, id_) else RUNNING
     if id_ in group.dead_letters.listed:
-        return b"dead"
+        return DEAD
     return WAITING if group.is_new(id_) else b"finished"
 
 
@@ -43,6 +43,8 @@ def job_reason(group: Group, id_: EntryID) -> bytes:
     """What a suspended job waits for; of any other, why it failed last."""
     if id_ in group.suspended:
         return group.histories[id_][-1].reason
+    if (letter := group.dead_letters.listed.get(id_)) is not None:
+        return letter.reason
     return group.reason(id_)
 
 

@@ -13,11 +13,13 @@ from felixresp.tools.queries.jobs import Filter
 TOO_OLD = "the server is too old to group, filter or change many jobs: upgrade it"
 _QUESTIONS = {
     "run": "Run {} now",
+    "retry": "Retry {}",
     "cancel": "Cancel {}",
     "dead-letter": "Dead-letter {}",
 }
 _DONE = {
     "run": "queued to run now",
+    "retry": "queued for retry",
     "cancel": "cancelled",
     "dead-letter": "dead-lettered",
 }
@@ -26,6 +28,8 @@ _EFFECTS = {
     " of their priority. They keep their attempts.",
     ("run", "scheduled"): "They join the waiting jobs now, and do not run again when"
     " due.",
+    ("retry", "retrying"): "The retrying jobs run now, and keep their attempts.",
+    ("retry", "dead"): "The dead letters run again, with fresh attempts.",
     "cancel": "They are deleted from the stream, for all groups, and do not run. The"
     " children that they wait for are cancelled too.",
     "dead-letter": "They move to the dead-letter queue with their reasons and attempts,"
@@ -40,13 +44,24 @@ _NOT_ENDED = {
 _KEYS_SHOWN = 3
 
 
-def command(change: str, count: int, state: str = "") -> str:
-    """As ``Run 45 retrying jobs now``."""
-    return _QUESTIONS[change].format(counted(count, f"{state} job".strip()))
+def command(change: str, count: int) -> str:
+    """Name the change, as ``Run 45 jobs now``."""
+    return _QUESTIONS[change].format(counted(count, "job"))
 
 
-def effect(change: str, state: str) -> str:
-    return _EFFECTS.get((change, state)) or _EFFECTS[change]
+def question(change: str, selection: Selection) -> str:
+    """Name the change with each state, as ``Retry 4 retrying jobs and 1 dead job``."""
+    parts = (counted(n, f"{state} job") for state, n in selection.counts.items())
+    return _QUESTIONS[change].format(" and ".join(parts))
+
+
+def states(selection: Selection) -> str:
+    return " or ".join(selection.states)
+
+
+def effect(change: str, selection: Selection) -> str:
+    found = selection.counts or selection.states
+    return " ".join(_EFFECTS.get((change, one)) or _EFFECTS[change] for one in found)
 
 
 def filter_rows(filter_: Filter) -> Sequence[tuple[str, str]]:
@@ -60,7 +75,10 @@ def filter_rows(filter_: Filter) -> Sequence[tuple[str, str]]:
 
 def scope(selection: Selection) -> str:
     """Which jobs a change leaves alone."""
-    text = "Jobs that match only later, or are running when it is their turn."
+    text = (
+        f"Jobs that are not {states(selection)}, match only later, or are running when"
+        " it is their turn."
+    )
     if selection.count >= SELECTION_MAX:
         return f"{text} More may match: one action takes {number(SELECTION_MAX)}."
     return text
@@ -77,7 +95,7 @@ def remarks(action: Action) -> Sequence[str]:
     lines = []
     if action.gone:
         were = counted(action.gone, "was", "were")
-        lines.append(f"{were} no longer {action.selection.state}.")
+        lines.append(f"{were} no longer {states(action.selection)}.")
     if action.unknown:
         lines.append(f"For {number(action.unknown)} there was no reply: check them.")
     if action.left:
@@ -101,4 +119,6 @@ def is_too_old(error: object) -> bool:
 
 
 def explained(error: str) -> str:
+    if error.startswith("Invalid stream ID"):  # 0.4.0 reads the state as an ID.
+        return "the server is too old to cancel many jobs in this state: upgrade it"
     return TOO_OLD if is_too_old(error) else printable(error.encode())

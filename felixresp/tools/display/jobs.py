@@ -31,6 +31,11 @@ CHANGES = {
         "is waiting for a worker",
         "Only a scheduled, retrying or suspended job can be run now.",
     ),
+    "retry": Wording(
+        "Retry",
+        "is waiting for a worker",
+        "Only a dead letter, or a job that waits for a later time, can be retried.",
+    ),
     "cancel": Wording(
         "Cancel",
         "was cancelled",
@@ -89,6 +94,12 @@ def effect(change: str, job: Job) -> str:
         text = "The job is deleted from the stream, for all groups, and does not run."
         children = " The children that it waits for are cancelled too."
         return text + children if job.state == "suspended" else text
+    return _run_effect(job)
+
+
+def _run_effect(job: Job) -> str:
+    if job.state == "dead":
+        return "The job gets fresh attempts, and is redelivered before new ones."
     if job.state == "suspended":
         return "The job resumes now, and is suspended again unless its step has ended."
     if job.state == "scheduled":

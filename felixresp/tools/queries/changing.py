@@ -1,4 +1,4 @@
-"""Change one job: run it now, cancel it, or make it a dead letter."""
+"""Change one job: run it now, retry it, cancel it, or make it a dead letter."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from felixresp.tools.queries.text_replies import as_bytes, as_text
 # The states in which each change applies.
 APPLIES = {
     "run": ("scheduled", "retrying", "suspended"),
+    "retry": ("scheduled", "retrying", "suspended", "dead"),
     "cancel": UNFINISHED,
     "dead-letter": ("scheduled", "retrying"),
 }
@@ -41,6 +42,7 @@ class JobChange:
         If the server stops replying after ``id`` is set, call ``ending.lose()``."""
         changes = {
             "run": self._run_now,
+            "retry": self._redrive if self.job.state == "dead" else self._run_now,
             "cancel": self._cancel,
             "dead-letter": self._dead_letter,
             "give-up": self._give_up,
@@ -50,6 +52,10 @@ class JobChange:
     def _run_now(self) -> RoundTrips[None]:
         (new_id,) = yield from ask(self._xjob("RUN"))
         self.id = as_bytes(new_id or "")
+
+    def _redrive(self) -> RoundTrips[None]:
+        if (yield from redrive(self.job.key, self.group, [self.job.id])):
+            self.id = self.job.id
 
     def _cancel(self) -> RoundTrips[None]:
         job = self.job
@@ -87,3 +93,8 @@ class JobChange:
 
     def _xjob(self, subcommand: str) -> Command:
         return "XJOB", subcommand, self.job.key, self.group, self.job.id
+
+
+def redrive(key: bytes, group: bytes, ids: list[bytes]) -> RoundTrips[int]:
+    (count,) = yield from ask(("XDLQ", "REDRIVE", key, group, *ids))
+    return int(count)

@@ -74,7 +74,8 @@ def _letters_without_entry(
 def _search(
     keys: Sequence[bytes], group: bytes, own_id: bytes, prefer: Collection[str]
 ) -> RoundTrips[Job | None]:
-    scan = QueueScan(keys, group, EVERYWHERE, Filter(own_id), _CANDIDATES)
+    filter_ = Filter(own_id, is_for_fields=True)
+    scan = QueueScan(keys, group, EVERYWHERE, filter_, _CANDIDATES)
     best: Job | None = None
     while scan.cursor:
         yield from scan.step()

@@ -25,6 +25,11 @@ class Filter:
     text: bytes = b""
     task: bytes | None = None
     pattern: bytes | None = None
+    is_for_fields: bool = False  # No reason need be searched for the text.
+
+    @property
+    def reads_reasons(self) -> bool:
+        return self.pattern is not None or (bool(self.text) and not self.is_for_fields)
 
     def __bool__(self) -> bool:
         return bool(self.options())

@@ -20,6 +20,7 @@ from felixresp.tools.display import (
 )
 from felixresp.tools.display.hints import hint, redis_hint
 from felixresp.tools.display.lists import element_line
+from felixresp.tools.display.matches import match_of
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.steps import GROUP
 from felixresp.tools.queries.text_replies import as_bytes
@@ -74,6 +75,7 @@ class Rendering:
             "list_finding": diagnosis.list_finding,
             "limit_notes": scheduling.limit_notes,
             "stream_badge": diagnosis.stream_badge,
+            "match_of": match_of,
             "shares": shares,
             "outcomes": outcomes,
             "run_times": run_times,

@@ -123,3 +123,32 @@ def test_the_progress_bar_shows_the_counts(reader, redis, mail):
 def test_a_chart_has_a_round_scale():
     tops = [chart([0, most], [0, 0], 100, 50).top for most in (1, 7, 10, 60, 61, 950)]
     assert tops == [2, 8, 20, 60, 80, 1000]
+
+
+@pytest.mark.parametrize("more", [(), ("+xrange", "+set")])
+def test_dead_lettering_needs_only_a_workers_permission(reader, redis, mail, more):
+    rules = "reset", "on", ">pw", "~*", "+xnack", "+xexplain", "+xgroup|describe"
+    redis.execute_command("ACL SETUSER", "cid", *rules, "+xdlq|list", *more)
+    reader.sign_in("cid", "pw")
+    page = reader.get(f"/entry?key=mail&group=workers&id={mail['retrying']}")
+
+    text = reader.send(reader.get(page.links["Dead-letter this job…"]).forms["do"]).text
+
+    assert "The job was dead-lettered." in text
+    assert ("Its result could not be stored" in text) == (not more)
+    assert redis.exists("{mail}:result:own-retrying") == bool(more)
+
+
+def test_a_scheduled_job_can_be_dead_lettered(reader, redis):
+    page = reader.get("/entry?key=mail&id=own-scheduled")
+    reader.send(reader.get(page.links["Dead-letter this job…"]).forms["job"])
+    assert "given up by default" in redis.get("{mail}:result:own-scheduled")
+
+
+def test_a_dead_letter_of_another_group_is_no_failure_of_the_task(reader, redis, mail):
+    redis.xgroup_create("mail", "audit", 0)
+    redis.xreadgroup("audit", "a1", {"mail": ">"})
+    question = reader.get(f"/ask?do=give-up&key=mail&group=audit&id={mail['waiting']}")
+
+    assert "was dead-lettered" in reader.send(question.forms["do"]).text
+    assert not redis.keys("*:result:*")

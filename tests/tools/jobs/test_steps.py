@@ -8,7 +8,7 @@ import pytest
 
 from felixresp.client import round_trips
 from felixresp.tools.queries import steps
-from felixresp.tools.queries.bulk import listing
+from felixresp.tools.queries.bulk import scan_page
 from tests.tools.jobs.joins import JOB_ID, KEY, OUTCOMES, STEP, WAITS, suspended_parent
 
 GUIDE = Path(__file__).parents[3] / "docs" / "operate" / "dashboard.md"
@@ -66,7 +66,7 @@ def test_a_server_that_lacks_the_state_has_no_such_jobs(call, monkeypatch):
         words = ("other" if word == "suspended" else word for word in request)
         return round_trips.ask(tuple(words))
 
-    monkeypatch.setattr(listing, "ask", with_unknown_state)
+    monkeypatch.setattr(scan_page, "ask", with_unknown_state)
 
     assert len(call("jobs list mail --json").splitlines()) == 4
 

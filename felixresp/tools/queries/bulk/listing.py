@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from felixresp.client.reply_maps import read_map
-from felixresp.client.round_trips import RoundTrips, ask
+from felixresp.client.round_trips import RoundTrips
+from felixresp.tools.queries.bulk.scan_page import scan_page
 from felixresp.tools.queries.jobs import Filter, Job
-from felixresp.tools.queries.text_replies import as_bytes
 
 _COUNT_MAX = 1000
 _DUE_SHIFT = 136  # A cursor of the scheduled jobs begins with a due time.
@@ -57,19 +57,18 @@ class QueueScan:
         shares = 1 if self._filter else len(self._cursors)
         count = min(max((self._count - len(self.jobs)) // shares, 1), _COUNT_MAX)
         target = self._keys[self._next], self._group, self._states[0]
-        options = "COUNT", count, *self._filter.options()
         cursor = f"{self._cursors[self._next]:x}"
-        (reply,) = yield from ask(("XJOB", "SCAN", *target, cursor, *options))
-        self._merge(as_bytes(reply))
+        page = yield from scan_page(*target, cursor, self._filter, "COUNT", count)
+        self._merge(*page)
 
-    def _merge(self, reply: Any) -> None:
+    def _merge(self, cursor: bytes, rows: Sequence[Any]) -> None:
         at = self._next
-        for row in reply[1]:
+        for row in rows:
             job = replace(read_map(Job, row), key=self._keys[at])
             ms, _, sequence = job.id.partition(b"-")
             position = job.until if self._shift else int(ms) << 64 | int(sequence)
             self._ahead.append((self._rank(at, position), job))
-        self._cursors[at] = int(reply[0], 16)
+        self._cursors[at] = int(cursor, 16)
         if not self._cursors[at]:
             del self._cursors[at]
         self._ahead.sort(key=lambda pair: pair[0])

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import zlib
+from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
+from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
-from felixresp.client.round_trips import RoundTrips, ask
+from felixresp.client.round_trips import RoundTrips, T
+from felixresp.tools.queries.bulk.scan_page import scan_page
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.details import Reason
+from felixresp.tools.queries.finding import jobs_at
 from felixresp.tools.queries.jobs import Filter, Job
-from felixresp.tools.queries.text_replies import as_bytes
 
 GROUPS_MAX = 2000
 SELECTION_MAX = 2_000_000
@@ -32,27 +36,31 @@ class Survey:
     options: Sequence[Arg] = ()
 
     def __init__(
-        self, keys: Sequence[bytes], group: bytes, state: str, filter_: Filter
+        self,
+        keys: Sequence[bytes],
+        group: bytes,
+        states: Sequence[str],
+        filter_: Filter,
     ) -> None:
-        self.group, self.state, self.filter = group, state, filter_
+        self.group, self.states, self.filter = group, states, filter_
         self.count = 0
-        self._cursors = dict.fromkeys(keys, b"0")
+        self._cursors = {(key, state): b"0" for state in states for key in keys}
 
     @property
     def is_done(self) -> bool:
         return not self._cursors
 
     def step(self) -> RoundTrips[None]:
-        key, cursor = next(iter(self._cursors.items()))
-        options = *self.filter.options(), *self.options
-        request = "XJOB", "SCAN", key, self.group, self.state, cursor, *options
-        (reply,) = as_bytes((yield from ask(request)))
-        del self._cursors[key]
-        if reply[0] != b"0":  # The streams take turns, so a part is a fair sample.
-            self._cursors[key] = reply[0]
-        self.add(key, reply[1])
+        (key, state), cursor = next(iter(self._cursors.items()))
+        cursor, rows = yield from scan_page(
+            key, self.group, state, cursor, self.filter, *self.options
+        )
+        del self._cursors[key, state]
+        if cursor != b"0":  # The streams take turns, so a part is a fair sample.
+            self._cursors[key, state] = cursor
+        self.add(key, state, rows)
 
-    def add(self, key: bytes, rows: Sequence[Any]) -> None:
+    def add(self, key: bytes, state: str, rows: Sequence[Any]) -> None:
         raise NotImplementedError
 
 
@@ -62,9 +70,13 @@ class Summary(Survey):
     options = ("SUMMARY",)
 
     def __init__(
-        self, keys: Sequence[bytes], group: bytes, state: str, filter_: Filter
+        self,
+        keys: Sequence[bytes],
+        group: bytes,
+        states: Sequence[str],
+        filter_: Filter,
     ) -> None:
-        super().__init__(keys, group, state, filter_)
+        super().__init__(keys, group, states, filter_)
         self._groups: dict[tuple[bytes, bytes], Group] = {}
 
     @property
@@ -74,7 +86,7 @@ class Summary(Survey):
             self._groups.values(), key=lambda g: (-g.count, g.task, g.pattern)
         )
 
-    def add(self, key: bytes, rows: Sequence[Any]) -> None:  # noqa: ARG002
+    def add(self, key: bytes, state: str, rows: Sequence[Any]) -> None:  # noqa: ARG002
         for new in (read_map(Group, row) for row in rows):
             self.count += new.count
             if old := self._groups.get((new.task, new.pattern)):
@@ -95,30 +107,55 @@ class Selection(Survey):
     options = "JUSTID", "COUNT", _BATCH
 
     def __init__(
-        self, keys: Sequence[bytes], group: bytes, state: str, filter_: Filter
+        self,
+        keys: Sequence[bytes],
+        group: bytes,
+        states: Sequence[str],
+        filter_: Filter,
     ) -> None:
-        super().__init__(keys, group, state, filter_)
+        super().__init__(keys, group, states, filter_)
         self.limit = SELECTION_MAX
-        self._batches: list[tuple[bytes, bytes]] = []
+        self.counts = Counter[str]()  # By state.
+        self._batches: list[tuple[bytes, str, bytes]] = []
 
     @classmethod
     def of(cls, group: bytes, state: str, jobs: Sequence[Job]) -> Selection:
         """Select these jobs, of which only the keys and IDs are needed."""
-        selection = cls((), group, state, Filter())
+        selection = cls((), group, [state], Filter())
         for key in dict.fromkeys(job.key for job in jobs):
-            selection.add(key, [job.id for job in jobs if job.key == key])
+            selection.add(key, state, [job.id for job in jobs if job.key == key])
         return selection
 
     @property
     def is_done(self) -> bool:
         return super().is_done or self.count >= self.limit
 
-    def add(self, key: bytes, rows: Sequence[Any]) -> None:
+    def add(self, key: bytes, state: str, rows: Sequence[Any]) -> None:
         if ids := rows[: self.limit - self.count]:
-            self._batches.append((key, zlib.compress(b" ".join(ids))))
+            self._batches.append((key, state, zlib.compress(b" ".join(ids))))
             self.count += len(ids)
+            self.counts[state] += len(ids)
 
-    def batches(self) -> Iterator[tuple[bytes, list[bytes]]]:
-        """Keys, each with some IDs. The selection is empty afterwards."""
+    def examples(self) -> RoundTrips[list[Job]]:
+        """Read the first, the middle and the last job, as far as they can be read."""
+        places = [
+            (key, id_)
+            for key, _, ids in _first_middle_last(self._batches)
+            for id_ in zlib.decompress(ids).split()
+        ]
+        jobs = []
+        for key, id_ in _first_middle_last(places):
+            with suppress(ReplyError):
+                jobs += yield from jobs_at([key], self.group, id_)
+        return jobs
+
+    def batches(self) -> Iterator[tuple[bytes, str, list[bytes]]]:
+        """Yield some IDs with their key and state, and leave the selection empty."""
         batches, self._batches = self._batches, []
-        return ((key, zlib.decompress(ids).split()) for key, ids in batches)
+        for key, state, ids in batches:
+            yield key, state, zlib.decompress(ids).split()
+
+
+def _first_middle_last(items: Sequence[T]) -> list[T]:
+    positions = sorted({0, len(items) // 2, len(items) - 1})
+    return [items[at] for at in positions] if items else []

@@ -6,17 +6,21 @@ Counting and changing go on between requests, so that they work for any number o
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Coroutine, Mapping
 from secrets import token_urlsafe
+from typing import NamedTuple
 
 from felixresp.client.errors import ReplyError
 from felixresp.clock import SystemClock
 from felixresp.tools.display import bulk
-from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.escaping import printable, reason_line
 from felixresp.tools.display.formatting import counted, number
-from felixresp.tools.queries.bulk.action import CHANGES, STATES, Action
+from felixresp.tools.display.jobs import content
+from felixresp.tools.display.matches import Match, match_of
+from felixresp.tools.queries.bulk.action import CHANGES, STATES_OF, Action
 from felixresp.tools.queries.bulk.survey import Selection
-from felixresp.tools.queries.jobs import Filter
+from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.access.sessions import ACTIONS_MAX
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.pages.jobs import Queue, filter_values, find_queue, read_filter
@@ -31,6 +35,19 @@ _GONE = Message(
 )
 
 
+class _Example(NamedTuple):
+    """What the question shows of a job, which may be too large to keep."""
+
+    content: str
+    reason: str
+    match: Match | None
+
+    @classmethod
+    def of(cls, job: Job, text: bytes) -> _Example:
+        match = match_of(text, job.fields, job.reason) if text else None
+        return cls(content(job.fields), reason_line(job.reason), match)
+
+
 class _Plan:
     def __init__(
         self, queue: Queue, action: Action, back: Mapping[str, object]
@@ -38,6 +55,7 @@ class _Plan:
         self.queue, self.action, self.back = queue, action, back
         self.is_confirmed = self.is_ticked = False
         self.error = ""  # Of the counting.
+        self.examples: list[_Example] = []
         self._task: asyncio.Task[None] | None = None
 
     @property
@@ -59,6 +77,8 @@ class _Plan:
         try:
             while not (selection.is_done or self.action.is_stopped):
                 await server.run(selection.step())
+            jobs = await server.run(selection.examples())
+            self.examples = [_Example.of(job, selection.filter.text) for job in jobs]
         except (ReplyError, SignedOut, Unreachable) as error:
             self.error = bulk.explained(str(error) or "the server did not reply")
 
@@ -73,13 +93,17 @@ class _Plan:
 async def select(visit: Visit) -> Redirect | Message:
     queue, filter_ = await find_queue(visit), read_filter(visit)
     do, state = visit.text("do"), visit.text("state")
-    if do not in CHANGES or state not in STATES:
+    if do not in CHANGES or state not in STATES_OF[do]:
         raise ValueError(do)
     if CHANGES[do] not in queue.allowed:
         text = f"User {visit.session.user or 'default'} needs the permission @manage."
         return Message(403, "Read-only access", text)
     back = {**queue.values, "state": state, **filter_values(filter_)}
-    selection = Selection(queue.keys, queue.group, state, filter_)
+    given = (name for name in ("q", "task", "pattern") if name in visit.values)
+    if any(not visit.text(name).strip() for name in given):
+        text = "A filter is empty. Select the jobs again."
+        return Redirect("jobs", back, Flash(_UNCHANGED, text, is_bad=True))
+    selection = Selection(queue.keys, queue.group, [state], filter_)
     if is_ticked := visit.text("which") != "match":
         selection = _ticked(visit, queue, state)
         if not selection.count:
@@ -102,16 +126,13 @@ async def select(visit: Visit) -> Redirect | Message:
 
 def _ticked(visit: Visit, queue: Queue, state: str) -> Selection:
     """A row's value is its ID, a space, and what its key has after the queue's name."""
-    ids: dict[bytes, list[bytes]] = {}
+    jobs = []
     for value in dict.fromkeys(visit.names("job")):
         id_, _, suffix = value.partition(b" ")
-        if queue.key + suffix not in queue.keys or id_.split() != [id_]:
+        if queue.key + suffix not in queue.keys or not re.fullmatch(rb"\d+-\d+", id_):
             raise ValueError(value)
-        ids.setdefault(queue.key + suffix, []).append(id_)
-    selection = Selection((), queue.group, state, Filter())
-    for key, some in ids.items():
-        selection.add(key, some)
-    return selection
+        jobs.append(Job(id_, key=queue.key + suffix))
+    return Selection.of(queue.group, state, jobs)
 
 
 async def show(visit: Visit) -> Page | Redirect | Message:
@@ -124,7 +145,7 @@ async def show(visit: Visit) -> Page | Redirect | Message:
     where = printable(queue.key)
     if len(queue.keys) > 1:
         where += f", {counted(len(queue.keys), 'partition')}"
-    title = bulk.command(action.change, selection.count, selection.state)
+    title = bulk.question(action.change, selection)
     if plan.is_running and not plan.is_confirmed:
         title = f"Counting: {number(selection.count)} match so far"
     context = {
@@ -135,9 +156,10 @@ async def show(visit: Visit) -> Page | Redirect | Message:
             ("Queue", where),
             *([("Selection", "The ticked rows")] if plan.is_ticked else []),
             *bulk.filter_rows(selection.filter),
-            ("Effect", bulk.effect(action.change, selection.state)),
+            ("Effect", bulk.effect(action.change, selection)),
             ("Not affected", bulk.scope(selection)),
         ],
+        "examples": plan.examples,
         "button": bulk.command(action.change, selection.count),
         "is_destructive": action.change != "run",
         "is_running": plan.is_running,
@@ -162,7 +184,7 @@ def _ending(plan: _Plan) -> Flash | None:
     if plan.error or action.is_stopped:
         return Flash(_UNCHANGED, code=plan.error, is_bad=bool(plan.error))
     if not action.selection.count:
-        return Flash(_UNCHANGED, f"No {action.selection.state} jobs match.")
+        return Flash(_UNCHANGED, f"No {bulk.states(action.selection)} jobs match.")
     return None
 
 

@@ -81,11 +81,22 @@ async def named_job(visit: Visit, queue: Queue) -> Job | Message | None:
 
 
 def read_filter(visit: Visit) -> Filter:
-    task, pattern = (
-        visit.name(field) if field in visit.values else None
-        for field in ("task", "pattern")
-    )
-    return Filter(visit.text("q").strip().encode(), task, pattern)
+    def value(name: str, none: str) -> bytes | None:
+        if visit.text(none):
+            return b""
+        return visit.name(name) if name in visit.values else None
+
+    text = visit.text("q").strip().encode()
+    return Filter(text, value("task", "no_task"), value("pattern", "no_reason"))
+
+
+def _form_values(filter_: Filter) -> Mapping[str, Value | None]:
+    """Return the filter for a form that changes jobs, where no value may be empty."""
+    return {
+        **{name: value for name, value in filter_values(filter_).items() if value},
+        "no_task": 1 if filter_.task == b"" else None,
+        "no_reason": 1 if filter_.pattern == b"" else None,
+    }
 
 
 def filter_values(filter_: Filter) -> Mapping[str, Value | None]:
@@ -125,6 +136,7 @@ async def jobs(visit: Visit) -> Page | Message:
         "is_chosen": is_chosen,
         "filter": filter_,
         "filter_values": filter_values(filter_),
+        "form_values": _form_values(filter_),
         "filter_rows": filter_rows(replace(filter_, text=b"")),
         "jobs": scan.jobs,
         "cursor": scan.cursor,
@@ -136,7 +148,7 @@ async def jobs(visit: Visit) -> Page | Message:
         "changes": [
             do
             for do, name in action.CHANGES.items()
-            if summary and name in queue.allowed
+            if summary and state in action.STATES_OF[do] and name in queue.allowed
         ],
         "running": [
             id_ for id_, one in visit.session.actions.items() if one.is_running
@@ -151,12 +163,12 @@ async def _summary(
     visit: Visit, queue: Queue, state: str, filter_: Filter
 ) -> Summary | None:
     """Count for a while. With the parameter ``count``, go on from the last time."""
-    if state not in action.STATES:
+    if state not in action.STATES_OF["cancel"]:
         return None
     name = f"summary {queue.values} {state} {filter_}"
     summary = visit.session.cache.pop(name, None)  # No other request may advance it.
     if not (isinstance(summary, Summary) and visit.text("count")):
-        summary = Summary(queue.keys, queue.group, state, filter_)
+        summary = Summary(queue.keys, queue.group, [state], filter_)
     until_s = seconds() + COUNT_S
     try:
         while not summary.is_done:

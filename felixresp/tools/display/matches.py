@@ -1,0 +1,51 @@
+"""Show where a job has the text that was searched for."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from felixresp.tools.display.escaping import printable, truncate, whole_characters
+from felixresp.tools.queries.jobs import Fields
+
+_BEFORE, _AFTER = 12, 30  # Bytes around the text.
+_NAME_COLUMNS = 30
+_CONTINUATION_BYTES = bytes(range(0x80, 0xC0))  # Of UTF-8.
+
+
+class Match(NamedTuple):
+    """The name of a field or "reason", and the text in its line there. All escaped."""
+
+    place: str
+    before: str
+    text: str
+    after: str
+
+    def __str__(self) -> str:
+        return f"{self.place}: {self.before}{self.text}{self.after}"
+
+
+def match_of(text: bytes, fields: Fields, reason: bytes) -> Match:
+    """Return the first match in a job that is known to have the text."""
+    names = ((b"a field's name", name) for name, _ in fields)
+    for place, value in (*fields, (b"reason", reason), *names):
+        if (at := value.find(text)) >= 0:
+            return Match(
+                truncate(printable(place), _NAME_COLUMNS),
+                _before(value, at),
+                printable(text),
+                _after(value, at + len(text)),
+            )
+    # A list has only the start of each job.
+    return Match("a long field", "…", printable(text), "…")
+
+
+def _before(value: bytes, end: int) -> str:
+    part = value[max(end - _BEFORE, 0) : end].rpartition(b"\n")[2]
+    text = printable(part.lstrip(_CONTINUATION_BYTES))
+    return f"…{text}" if len(part) < end else text
+
+
+def _after(value: bytes, start: int) -> str:
+    part = value[start : start + _AFTER].partition(b"\n")[0]
+    text = printable(whole_characters(part))
+    return f"{text}…" if start + len(part) < len(value) else text

@@ -1,0 +1,27 @@
+"""One page of XJOB SCAN. Lists, counts and changes all apply their filter here."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.round_trips import RoundTrips, ask
+from felixresp.tools.queries.connection import Arg
+from felixresp.tools.queries.jobs import Filter
+from felixresp.tools.queries.text_replies import as_bytes
+
+
+def scan_page(
+    key: bytes, group: bytes, state: str, cursor: Arg, filter_: Filter, *options: Arg
+) -> RoundTrips[tuple[bytes, list[Any]]]:
+    """Return the next cursor and the rows. Raises ReplyError."""
+    request = "XJOB", "SCAN", key, group, state, cursor, *filter_.options(), *options
+    if filter_.reads_reasons:
+        (reply,) = yield [(*request, "REASONS")]
+        if not isinstance(reply, ReplyError):
+            return as_bytes(reply[0]), as_bytes(reply[1])
+        # 0.4.0 lacks the option, and reads the reasons of retrying and suspended jobs.
+        if str(reply) != "syntax error":
+            raise reply
+    (reply,) = yield from ask(request)
+    return as_bytes(reply[0]), as_bytes(reply[1])
