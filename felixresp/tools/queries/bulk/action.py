@@ -81,8 +81,8 @@ class Action:
     def _change(self, key: bytes, state: str, ids: list[bytes]) -> RoundTrips[None]:
         subcommand = CHANGES["run" if self.change == "retry" else self.change]
         option = [state] if state in _NAMED_STATES else []
-        request = "XJOB", subcommand, key, self.selection.group, *option, *ids
-        (reply,) = yield from ask(request)
+        start = "XJOB", subcommand, key, self.selection.group
+        (reply,) = yield from ask((*start, *option, *ids))
         del ids[: len(reply)]
         rows = list(filter(None, reply))
         self._count(len(reply), len(rows))
