@@ -19,7 +19,6 @@ from felixresp.commands.groups import (
     xgroup,
     xgroup_reports,
     xjob,
-    xoverview,
     xpoll,
 )
 from felixresp.commands.groups.dlq import xdlq
@@ -42,7 +41,7 @@ from felixresp.commands.operations import (
     settings,
     slowlog,
 )
-from felixresp.commands.reports import xcron, xfind, xtasks, xworkers
+from felixresp.commands.reports import xcron, xfind, xoverview, xtasks, xworkers
 from felixresp.commands.scripts import functions, scripts
 from felixresp.commands.streams import (
     configuration,

@@ -12,6 +12,7 @@ from felixresp.cli.admin.advice import advice_lines
 from felixresp.cli.admin.entry import show_entry, show_ticket
 from felixresp.cli.admin.invocation import describe, perform
 from felixresp.cli.admin.list_details import show_list
+from felixresp.cli.admin.missing_queue import no_queue
 from felixresp.cli.admin.queue_tables import group_lines, shortage_lines
 from felixresp.cli.admin.stream_details import (
     partition_lines,
@@ -24,7 +25,6 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.errors import FatalError
 from felixresp.client.shortage_advice import advise
 from felixresp.client.shortages import ask_shortages
 from felixresp.tools.display.diagnosis import finding, worst_group
@@ -105,8 +105,7 @@ def _run(server: Client, args: Namespace) -> int:
         lists = server.run(ask_overview("MATCH", exactly(key))).lists
         if lists.rows:
             return show_list(server, args, lists, now)
-        msg = f"there is no queue {printable(key)}"
-        raise FatalError(msg)
+        raise no_queue(server, key)
     names = [os.fsdecode(group.name) for group in stream.groups]
     if len(names) <= 1 and args.group not in names and _ID.fullmatch(args.group or ""):
         args.id = args.group

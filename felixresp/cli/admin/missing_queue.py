@@ -1,16 +1,36 @@
-"""Tell a queue that has nothing to report from a name that is no queue's."""
+"""Say that a queue or a job is not in this database, and where else to look."""
 
 from __future__ import annotations
 
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.overview import exactly
 from felixresp.tools.queries.queues import ask_queues
+from felixresp.tools.queries.reports.databases import databases_with
 
 
-def no_queue(name: bytes) -> FatalError:
-    return FatalError(f"there is no queue {printable(name)}: see felixresp queues")
+def elsewhere(server: Client, command: str, queue: bytes | None) -> list[str]:
+    """Return a line for each other database with this queue, or with any for None."""
+    names = () if queue is None else (queue,)
+    return database_lines(server.run(databases_with(queue)), command, *names)
+
+
+def no_queue(server: Client, name: bytes, noun: str = "queue") -> FatalError:
+    """Return the error for a name that is no queue's in this database."""
+    text = f"there is no {noun} {printable(name)}"
+    if lines := elsewhere(server, "queues", name):
+        text = "\n".join([f"{text} in database {server.url.database}", *lines])
+        return FatalError(text)
+    return FatalError(f"{text}: see {hint('queues')}")
+
+
+def no_job(server: Client, text: str, queue: bytes, id_: bytes) -> FatalError:
+    """Return the error ``text``, with the databases that have a queue of that name."""
+    lines = database_lines(server.run(databases_with(queue)), "find", id_)
+    return FatalError("\n".join([text, *lines]))
 
 
 def require_stream(server: Client, name: bytes, if_list: str) -> None:
@@ -23,6 +43,6 @@ def require_stream(server: Client, name: bytes, if_list: str) -> None:
     if found.streams:
         return
     if not found.lists.count:
-        raise no_queue(name)
-    msg = f"{printable(name)} is a list, so {if_list}: see felixresp queues"
+        raise no_queue(server, name)
+    msg = f"{printable(name)} is a list, so {if_list}: see {hint('queues', name)}"
     raise FatalError(msg)

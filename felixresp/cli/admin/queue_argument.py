@@ -6,6 +6,7 @@ import os
 from argparse import ArgumentParser, Namespace
 from dataclasses import replace
 
+from felixresp.cli.admin.missing_queue import no_queue
 from felixresp.cli.failures import warn
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.tools.display.escaping import printable
@@ -38,8 +39,7 @@ def existing_queue(
     key, tolerated = os.fsencode(name), (ReplyError,) if or_own_stream else ()
     queue = server.run(find_group(key, None, tolerated))
     if queue is None:
-        msg = f"there is no stream {printable(key)}"
-        raise FatalError(msg)
+        raise no_queue(server, key, "stream")
     if queue.overview_error and b"{" not in key:
         reason = printable(os.fsencode(queue.overview_error))
         warn(f"partitions are left out: {reason}")

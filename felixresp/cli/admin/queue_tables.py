@@ -9,6 +9,7 @@ from felixresp.cli.admin.tasks import outage_lines
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
 from felixresp.client.shortage_advice import Advice
+from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.diagnosis import (
     Finding,
     NextStep,
@@ -25,26 +26,39 @@ from felixresp.tools.display.formatting import age, counted, number, rate, times
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.scheduling import held_by, limit_notes, stream_notes
 from felixresp.tools.queries.overview import Group, ListQueue, Lists, Overview, Stream
+from felixresp.tools.queries.reports.databases import (
+    Database,
+)
 from felixresp.tools.queries.reports.task_stats import Tasks
 
 _NOTHING = "-"
 _BAD = badge("full").sign
 
 
-def lines(
+def heading_lines(
+    terminal: Terminal,
+    overview: Overview,
+    tasks: Tasks,
+    full: Sequence[Advice],
+    others: Sequence[Database],
+) -> Iterator[str]:
+    """Yield the headline, and what concerns the whole server."""
+    as_of = f"{timestamp(overview.now, overview.now)} UTC"
+    title = terminal.paint(headline(overview, tasks, full, others), BOLD)
+    yield f"{title}  {terminal.paint(as_of, GREY)}"
+    yield from database_lines(others, "queues")
+    yield from shortage_lines(terminal, full)
+
+
+def queue_lines(
     terminal: Terminal,
     overview: Overview,
     found: Sequence[Finding],
     tasks: Tasks,
-    full: Sequence[Advice],
     *,
     is_all: bool,
 ) -> Iterator[str]:
-    """Yield the headline, the findings and the table. ``is_all``: --all was given."""
-    as_of = f"{timestamp(overview.now, overview.now)} UTC"
-    title = terminal.paint(headline(overview, tasks, full), BOLD)
-    yield f"{title}  {terminal.paint(as_of, GREY)}"
-    yield from shortage_lines(terminal, full)
+    """Yield the findings and the tables. ``is_all``: --all was given."""
     if found:
         yield ""
         for one in found:

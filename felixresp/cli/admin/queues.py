@@ -19,6 +19,7 @@ from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.shortage_advice import advise
 from felixresp.client.shortages import ask_shortages
+from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.diagnosis import (
     BADGES,
     Finding,
@@ -40,6 +41,9 @@ from felixresp.tools.queries.overview import (
 )
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.queries.queues.reasons import find_cause
+from felixresp.tools.queries.reports.databases import (
+    other_databases,
+)
 from felixresp.tools.queries.reports.task_stats import NO_TASKS, Tasks
 
 _DESCRIPTION = "Show which queues need attention and why, then list them, worst first."
@@ -176,6 +180,7 @@ class _View:
         self.status = 0
         self._args = args
         self._server = server
+        self._pattern = exactly(args.queue or b"") or os.fsencode(args.match or "")
         self._last: Sequence[str] = ()
         self._last_ms = 0
 
@@ -199,24 +204,34 @@ class _View:
         is_empty = not overview.streams and not overview.lists.count
         # A list that is being watched vanishes with its last job.
         if args.queue and is_empty and not self._last:
-            raise no_queue(args.queue)
+            raise no_queue(self._server, args.queue)
         shortages = self._server.run(ask_shortages())
         full = advise(shortages, self._server.signed_in_url)
         self.status = _EXIT_NEEDS_ATTENTION if overview.needing_attention or full else 0
         tasks = NO_TASKS
         if not (args.match or args.state):
             tasks = failed_tasks(self._server, args.queue or None)
+        others = self._server.run(other_databases(self._pattern or b"*"))
         if args.json:
-            return [self._json(overview, tasks, full=shortages, advice=full)]
+            return [
+                self._json(
+                    overview, tasks, full=shortages, advice=full, other_databases=others
+                )
+            ]
         if is_empty and (sought := args.match or args.queue):
             nothing = f"No queue matches {printable(os.fsencode(sought))}"
-            return [nothing, *queue_tables.shortage_lines(self.terminal, full)]
+            return [
+                nothing,
+                *database_lines(others, "queues"),
+                *queue_tables.shortage_lines(self.terminal, full),
+            ]
         found = [self._with_reason(one, overview.now) for one in findings(overview)]
-        return list(
-            queue_tables.lines(
-                self.terminal, overview, found, tasks, full, is_all=args.all
-            )
-        )
+        return [
+            *queue_tables.heading_lines(self.terminal, overview, tasks, full, others),
+            *queue_tables.queue_lines(
+                self.terminal, overview, found, tasks, is_all=args.all
+            ),
+        ]
 
     @property
     def _findings_max(self) -> int:
@@ -249,10 +264,8 @@ class _View:
         args = self._args
         arguments: list[Arg] = ["SORT", _SORTS[args.sort]]
         arguments += ["WORST", self._findings_max]
-        if args.queue:
-            arguments += ["MATCH", exactly(args.queue)]
-        elif args.match:
-            arguments += ["MATCH", os.fsencode(args.match)]
+        if self._pattern:
+            arguments += ["MATCH", self._pattern]
         if args.state == _NO_GROUP:
             idle = self._all_pages(ask, [*arguments, "STATE", "idle"])
             rows = [row for row in idle.rows if not row.groups]

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from felixresp.cli.admin import invocation
+from felixresp.cli.admin.missing_queue import elsewhere
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
@@ -92,6 +93,9 @@ def _run(server: Client, args: Namespace) -> int:
         print(json_line(shown, matching=len(found.rows)))
     else:
         print(*_lines(Terminal(), found, args.queue, args.count), sep="\n")
+        if not found.rows:
+            for line in elsewhere(server, "tasks", args.queue):
+                print(line)
     return _EXIT_FAILING if found.failing else 0
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from collections.abc import Collection
 
+from felixresp.cli.admin.missing_queue import no_job
 from felixresp.cli.admin.queue_argument import add_queue, queue_name
 from felixresp.client.cancelling import UNFINISHED
 from felixresp.client.errors import FatalError
@@ -32,5 +33,5 @@ def named_job(
         raise FatalError(msg) from None
     if job is None:
         msg = f"{queue_name(queue)} has no job {printable(id_)}; it may be finished"
-        raise FatalError(msg)
+        raise no_job(server, msg, queue.key, id_)
     return job

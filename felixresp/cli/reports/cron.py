@@ -9,7 +9,10 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import describe, run_nested
-from felixresp.cli.admin.missing_queue import require_stream
+from felixresp.cli.admin.missing_queue import (
+    elsewhere,
+    require_stream,
+)
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
@@ -39,6 +42,7 @@ examples:
   felixresp cron run mail digest --yes
 """
 _PAGE, _NAMES = 500, 10
+_FAILED = {"dead": "Died: ", "retrying": "Retrying: "}
 _COLUMNS = (
     Column("Queue", is_name=True),
     Column("Schedule", is_name=True),
@@ -113,10 +117,12 @@ def _list(server: Client, args: Namespace) -> int:
         for row in rows:
             print(json_line(row))
     elif rows:
-        print(*_table(rows, now), sep="\n")
+        print(*_table(rows, now), *_failures(rows), sep="\n")
     else:
         where = f" in {printable(args.queue)}" if args.queue else ""
         print(f"No cron schedules{' match' if args.text else ''}{where}.")
+        for line in elsewhere(server, "cron", args.queue):
+            print(line)
     return 0
 
 
@@ -126,13 +132,24 @@ def _table(rows: Sequence[CronRow], now: int) -> Iterator[str]:
             reports.queue_name(row.key),
             reports.schedule_name(row),
             printable(b"%b %b" % (row.line, row.tz)),
-            reports.last_run(row, now),
+            _FAILED.get(row.last_state, "") + reports.last_run(row, now),
             reports.next_run(row, now),
             content(row.fields),
         ]
         for row in rows
     ]
     return Terminal().table(_COLUMNS, cells)
+
+
+def _failures(rows: Sequence[CronRow]) -> Iterator[str]:
+    """Yield why the last runs have failed, the dead ones first."""
+    failed = [row for row in rows if row.last_state]
+    for row in sorted(failed, key=lambda row: row.last_state != "dead")[:_NAMES]:
+        yield f"\n{reports.schedule_name(row)} in {reports.queue_name(row.key)}"
+        yield f"  {reports.last_failure(row)}"
+        yield f"  Details: {hint('explain', row.key, row.last_group, row.last_id)}"
+    if len(failed) > _NAMES:
+        yield f"\nand {len(failed) - _NAMES:,} more: name a queue, or use --text"
 
 
 def _run(server: Client, args: Namespace) -> int:

@@ -14,6 +14,7 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.tools.display import reports
+from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.escaping import (
     printable,
     reason_line,
@@ -22,6 +23,9 @@ from felixresp.tools.display.escaping import (
 )
 from felixresp.tools.display.jobs import content, progress
 from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.reports.databases import (
+    other_databases,
+)
 from felixresp.tools.queries.reports.search import JobSearch
 
 _DESCRIPTION = (
@@ -50,15 +54,18 @@ def _run(server: Client, args: Namespace) -> int:
     search = JobSearch(os.fsencode(args.id), _COUNT)
     while not search.is_done:
         server.run(search.step())
+    is_found = bool(search.jobs or search.results)
+    others = [] if is_found else server.run(other_databases())
     if args.json:
         results = [asdict(one) | {"status": one.status} for one in search.results]
-        found = {"jobs": search.jobs, "results": results}
+        found = {"jobs": search.jobs, "results": results, "other_databases": others}
         print(
             json_line(found, complete=not search.cursor, shards_down=search.shards_down)
         )
     else:
-        print(*_lines(Terminal(), search), sep="\n")
-    return 0 if search.jobs or search.results else 1
+        elsewhere = database_lines(others, "find", os.fsencode(args.id))
+        print(*_lines(Terminal(), search), *elsewhere, sep="\n")
+    return 0 if is_found else 1
 
 
 def _lines(terminal: Terminal, search: JobSearch) -> Iterator[str]:

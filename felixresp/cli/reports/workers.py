@@ -8,7 +8,10 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Sequence
 
 from felixresp.cli.admin.invocation import describe, perform
-from felixresp.cli.admin.missing_queue import require_stream
+from felixresp.cli.admin.missing_queue import (
+    elsewhere,
+    require_stream,
+)
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
@@ -93,6 +96,9 @@ def _run(server: Client, args: Namespace) -> int:
     if workers:
         rows = [row for worker in workers for row in _rows(worker, roster.now)]
         print("", *Terminal().table(_COLUMNS, rows), sep="\n")
+    else:
+        for line in elsewhere(server, "workers", args.queue):
+            print(line)
     if len(roster.names) > args.count or roster.omitted:
         print("There are more: raise --count, or search with --text.")
     return 0

@@ -11,6 +11,7 @@ from felixresp.commands.groups.action_log import log_action, quoted
 from felixresp.commands.groups.allowed import allowed
 from felixresp.commands.groups.paging import read_count
 from felixresp.commands.incremental import Steps, run_incrementally
+from felixresp.commands.reports.failed_runs import DEAD, FailedRun, failed_runs
 from felixresp.commands.reports.streams import (
     UNIT_BYTES,
     brief_fields,
@@ -55,19 +56,25 @@ def overview(ctx: Context, args: Args) -> Answer | Unfinished:
 
 
 def _overview(ctx: Context, options: _Options) -> Steps:
-    first: list[tuple[bytes, CronJob, EntryID]] = []  # A job begins with its name.
-    matching = stopped = 0
+    # A job begins with its name, so these sort by key and name.
+    first: list[tuple[bytes, CronJob, EntryID, FailedRun | None]] = []
+    matching = stopped = dead = 0
     for stream in (yield from streams_where(ctx, lambda stream: stream.cron)):
         key, cron, text = stream.key, stream.cron, options.text
         yield 1
         if not (cron and exists(ctx, stream) and may_see(ctx, b"xcron|list", key)):
             continue
+        failed = yield from failed_runs(ctx, cron)
         for job in list(cron.jobs.values()):
             if text in key or text in job.name or text in job.entry:
                 matching += 1
                 stopped += job.next_ms == NEVER
+                failure = failed.get(job.name)
+                if failure and failure.state == DEAD:
+                    dead += 1
                 if (key, job.name) >= options.start:
-                    first.append((key, job, cron.last_ids.get(job.name, 0)))
+                    last_id = failure.id if failure else cron.last_ids.get(job.name, 0)
+                    first.append((key, job, last_id, failure))
                 if len(first) > 2 * options.count:
                     first = sorted(first)[: options.count]
             yield 1 + len(job.entry) // UNIT_BYTES
@@ -76,10 +83,12 @@ def _overview(ctx: Context, options: _Options) -> Steps:
         rows.append(_row(ctx, *found))
         yield _ROW_WORK + len(found[1].entry) // 1024
     counts = (b"matching", matching), (b"stopped", stopped)
-    return report(ctx, *counts, (b"schedules", rows))
+    return report(ctx, *counts, (b"schedules", rows), (b"dead", dead))
 
 
-def _row(ctx: Context, key: bytes, job: CronJob, last_id: EntryID) -> Reply:
+def _row(
+    ctx: Context, key: bytes, job: CronJob, last_id: EntryID, failure: FailedRun | None
+) -> Reply:
     return Map(
         (
             (b"key", key),
@@ -91,6 +100,9 @@ def _row(ctx: Context, key: bytes, job: CronJob, last_id: EntryID) -> Reply:
             (b"last-id", format_id(last_id) if last_id else None),
             (b"fields", list(brief_fields(job.entry)[0])),
             (b"allowed", list(allowed(ctx, key, b"", _RUN))),
+            (b"last-state", failure.state if failure else None),
+            (b"last-group", failure.group if failure else None),
+            (b"last-reason", failure.reason if failure else None),
         )
     )
 

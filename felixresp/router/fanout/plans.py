@@ -6,6 +6,7 @@ A command that is not named here goes to the shard of its keys or of its databas
 from __future__ import annotations
 
 from felixresp.commands.command import Command
+from felixresp.commands.reports.xoverview_databases import DATABASES
 from felixresp.commands.sharding.spread import covers_all_shards
 from felixresp.router.fanout import all_streams, keys, replies, reports
 from felixresp.router.fanout.asking import (
@@ -153,6 +154,8 @@ def plan(client: Caller, command: Command, request: list[bytes]) -> Operation | 
     """The operation for a command for all shards, or for keys of several slots. None
     leaves the request to the router's own rules."""
     name = command.name
+    if name == b"xoverview" and len(request) > 1 and request[1].upper() == DATABASES:
+        return all_streams.report(client, request)  # From any database.
     if covers_all_shards(client.db, name):
         return PLANS[name](client, request)
     return _SPLIT[name](client, request) if name in _SPLIT else None

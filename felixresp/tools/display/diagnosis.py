@@ -17,6 +17,9 @@ from felixresp.tools.display.scheduling import limit_notes
 from felixresp.tools.display.task_stats import tasks_headline
 from felixresp.tools.queries.overview import Group, ListQueue, Overview, Stream
 from felixresp.tools.queries.queues import affected, as_group
+from felixresp.tools.queries.reports.databases import (
+    Database,
+)
 from felixresp.tools.queries.reports.task_stats import NO_TASKS, Tasks
 
 
@@ -207,10 +210,17 @@ def failures(dead_letters: int, retrying: int) -> str:
 
 
 def headline(
-    overview: Overview, tasks: Tasks = NO_TASKS, full: Sequence[Advice] = ()
+    overview: Overview,
+    tasks: Tasks = NO_TASKS,
+    full: Sequence[Advice] = (),
+    others: Sequence[Database] = (),
 ) -> str:
     """Name the worst: a full server, queues that need attention, or failing tasks."""
-    return "The server refuses writes" if full else _queues_headline(overview, tasks)
+    if full:
+        return "The server refuses writes"
+    if others and not overview.streams and not overview.lists.count:
+        return "No queues in this database"
+    return _queues_headline(overview, tasks)
 
 
 def _queues_headline(overview: Overview, tasks: Tasks) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from felixresp.engine.partitions import queue_of
-from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.escaping import printable, reason_line
 from felixresp.tools.display.formatting import age, counted, due, number, timestamp
 from felixresp.tools.queries.reports.cron import CronRow
 from felixresp.tools.queries.reports.search import JobSearch, Result
@@ -65,6 +65,15 @@ def last_run(row: CronRow, now: int) -> str:
     if not row.last:
         return "None known"
     return f"{timestamp(row.last, now)}, {age(now - row.last, 1)} ago"
+
+
+def last_failure(row: CronRow) -> str:
+    """Say how the last run has failed; empty if it has not."""
+    if not row.last_state:
+        return ""
+    what = "died" if row.last_state == "dead" else f"is {row.last_state}"
+    reason = reason_line(row.last_reason)
+    return f"Last run {what}: {reason}" if reason else f"Last run {what}"
 
 
 def next_run(row: CronRow, now: int) -> str:

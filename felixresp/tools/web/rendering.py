@@ -9,6 +9,7 @@ from pathlib import Path
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from felixresp.tools.display import (
+    databases,
     diagnosis,
     escaping,
     explanations,
@@ -64,6 +65,7 @@ class Rendering:
         }
         self._templates.globals |= {
             "chart": chart,
+            "databases": databases,
             "counted": formatting.counted,
             "hint": hint,
             "redis_hint": redis_hint,

@@ -107,7 +107,7 @@ class Responses:
     def show_message(
         self, request: web.Request, session: Session, message: Message
     ) -> web.Response:
-        context = {"message": message}
+        context = {"message": message, "elsewhere": message.elsewhere}
         now, reload_s = self._clock.wall_ms(), message.reload_s
         page = Page("message.html", context, now, message.status, reload_s=reload_s)
         return self.show(request, session, page)

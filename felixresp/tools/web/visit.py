@@ -12,6 +12,10 @@ from felixresp.clock import SystemClock
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.overview import NOW, read_overview
 from felixresp.tools.queries.queues.lookup import QueueGroup, find_group
+from felixresp.tools.queries.reports.databases import (
+    Database,
+    databases_with,
+)
 from felixresp.tools.web.access.sessions import Session
 from felixresp.tools.web.backend import NotAllowed
 from felixresp.tools.web.links import name_from_url
@@ -41,6 +45,7 @@ class Message:
     text: str = ""
     code: str = ""  # The server's error text, or a flag to type.
     reload_s: int | None = None
+    elsewhere: Sequence[Database] = ()  # Other databases in which to look.
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +109,10 @@ class Visit:
             msg = "No such key"
             raise ReplyError(msg)
         return found
+
+    async def elsewhere(self, queue: bytes | None = None) -> Sequence[Database]:
+        """Return the other databases that have this queue, or any queue."""
+        return await self.session.server.run(databases_with(queue))
 
     async def now(self) -> int:
         """The server's time, in unix milliseconds."""

@@ -82,7 +82,7 @@ def test_what_is_not_there_is_told(client: Redis, call: Calls) -> None:
     client.xadd("log", {"line": "started"})
 
     assert call.lines("explain", "log") == ["No group reads log. It has 1 entry."]
-    assert call("explain", "*\x1b").stderr == "felixresp: there is no queue *\\x1b\n"
+    assert "there is no queue *\\x1b: see " in call("explain", "*\x1b").stderr
     assert "NOGROUP" in call("explain", "mail", "nobody").stderr
 
 

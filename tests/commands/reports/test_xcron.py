@@ -80,3 +80,33 @@ def test_a_record_keeps_the_last_run_and_may_lack_it(driver):
 
     assert decode_job(encode_job(job)).last_ms == NOON_MS
     assert decode_job(encode_job(job)[:-8]) == job._replace(last_ms=0)
+
+
+def failures(driver):
+    names = "last-state", "last-reason"
+    dead = as_dict(driver.show("XCRON OVERVIEW"))["dead"]
+    return dead, *(tuple(map(row.get, names)) for row in overview(driver)[1])
+
+
+def test_a_failure_is_shown_until_the_next_run(driver):
+    id_ = driver.show("XCRON RUN s c")
+    driver.script(f"XPOLL s g w\nXNACK s g FAIL IDS 1 {id_} DELAY 9000 REASON slow")
+    assert failures(driver) == (0, ("retrying", "slow"))
+    driver.script(f"XJOB RUN s g {id_}\nXPOLL s g w")
+    driver.script(f"XNACK s g FATAL IDS 1 {id_} REASON gone")
+    assert failures(driver) == (1, ("dead", "gone"))
+    driver.pass_time(HOUR_MS)
+    assert failures(driver) == (0, (None, None))
+
+
+def test_a_dead_run_is_found_after_a_restart_and_only_by_who_may_read_it(driver):
+    driver.script("XCRON SET s b @hourly FIELDS u other\nXCRON RUN s b")
+    id_ = driver.show("XCRON RUN s c")
+    driver.script(f"XPOLL s g w COUNT 2\nXNACK s g FATAL IDS 1 {id_} REASON gone")
+    driver.keyspace.stream(0, b"s").cron.last_ids.clear()  # These are not stored.
+    driver.chill(b"s")
+
+    assert failures(driver) == (1, (None, None), ("dead", "gone"))
+    assert overview(driver)[1][1]["last-id"] == id_
+    driver.script("ACL SETUSER u on nopass +xcron ~*\nAUTH u pw")
+    assert failures(driver) == (0, (None, None), (None, None))

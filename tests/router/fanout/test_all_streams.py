@@ -41,6 +41,17 @@ def test_the_tools_cover_all_shards(tool):
     assert tool("reports.cron", "run", names[-1], "c", "--yes")[0] == 0
 
 
+def test_the_other_databases_are_those_of_all_shards(client):
+    for db in range(1, 6):
+        client.call("SELECT", db)
+        client.call("LPUSH", "celery", "job")
+
+    for db, others in ((2, [0] * len(KEYS) + [1, 3, 4, 5]), (0, [1, 2, 3, 4, 5])):
+        client.call("SELECT", db)
+        rows = named(client.call("XOVERVIEW", "DATABASES"))["queues"]
+        assert sorted(row[0] for row in rows) == others
+
+
 @pytest.mark.parametrize("cursor", ["x", "0:x", "", "1.0.0"])
 def test_a_bad_cursor_is_refused(client, cursor):
     with pytest.raises(ResponseError, match="invalid cursor"):

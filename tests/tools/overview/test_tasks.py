@@ -45,7 +45,7 @@ def ids(tools):
     ]
 
 
-@pytest.mark.parametrize("path", ["/", "/queue?key=mail", "/tasks", "/tasks?key=mail"])
+@pytest.mark.parametrize("path", ["/queue?key=mail", "/tasks", "/tasks?key=mail"])
 @pytest.mark.usefixtures("ids")
 def test_a_page_names_the_failing_task(tools, path):
     page = tools.page(path)
@@ -55,6 +55,16 @@ def test_a_page_names_the_failing_task(tools, path):
     assert page.text.count("attempts failed") == 1
     assert "<i>" not in page.html
     assert "<b>send" not in page.html
+
+
+@pytest.mark.usefixtures("ids")
+def test_the_front_page_says_a_failure_once(tools):
+    page = tools.page("/")
+
+    said = rf"3 dead letters in the last hour.* {NAME} {SINCE.lower()} ?: OSError: <i>"
+    assert re.search(said, page.text)
+    assert (page.text.count("OSError"), page.text.count(NAME)) == (1, 1)
+    assert "4 of 4 attempts failed" in tools.page(page.links[NAME]).text
 
 
 def test_one_click_leads_to_its_retrying_jobs_and_dead_letters(tools, ids):

@@ -70,3 +70,19 @@ def test_a_reader_cannot_run_one(reader, redis):
     assert reader.get(link).status == 403
     assert "lacks the permission" in reader.send(form, ("token", token)).text
     assert redis.xlen("mail:{3}") == 0
+
+
+def test_a_last_run_that_died_is_shown_with_its_reason(reader, call, redis):
+    ask, said = redis.execute_command, "Last run died: OSError: <b>down"
+    ask("XGROUP CREATE", "reports", "g", 0)
+    id_ = ask("XCRON", "RUN", "reports", "b")
+    ask("XPOLL", "reports", "g", "w")
+    ask("XNACK", "reports", "g", "FATAL", "IDS", 1, id_, "REASON", "OSError: <b>down")
+    page, printed = reader.get("/cron"), call("cron")
+
+    assert "3 cron schedules, 1 last run died" in page.text
+    assert "OSError" in reader.get(page.links[said]).text
+    assert (printed.count("Died: "), printed.count(said)) == (1, 1)
+    assert "OSError" in call(printed.partition("Details: felixresp ")[2])
+    ask("XDLQ", "REDRIVE", "reports", "g", "ALL")
+    assert "died" not in call("cron") + reader.get("/cron").text

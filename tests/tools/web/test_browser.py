@@ -182,5 +182,47 @@ def test_every_page_fits(
             assert is_dark == (colours == "dark"), path
 
 
+def bad_night(redis: Redis, suffix: str) -> None:
+    """Four tasks fail in each of ten queues, and jobs wait in other databases."""
+    pipeline = redis.pipeline(transaction=False)
+    ask = pipeline.execute_command
+    for number in range(10):
+        key = f"orders-{number}{suffix}"
+        ask("XGROUP", "CREATE", key, "workers", 0, "MKSTREAM")
+        for job in range(1, 25):
+            task = ("charge", "ship", "refund", "invoice")[job % 4]
+            reason = "REASON", f"TimeoutError: the {task} service is down{suffix}"
+            ask("XADD", key, job, "task", f"shop.{task}{suffix}")
+            ask("XPOLL", key, "workers", "w")
+            mode, delay = ("FATAL", ()) if job < 5 else ("FAIL", ("DELAY", 3_600_000))
+            ask("XNACK", key, "workers", mode, "IDS", 1, job, *delay, *reason)
+    for db in range(1, 16):
+        pipeline.lpush("celery", "job").move("celery", db)
+    pipeline.execute()
+
+
+@pytest.mark.parametrize("suffix", ["", LONG * 2], ids=["short", "long"])
+def test_the_queues_begin_on_the_first_screen(
+    browser: Chrome, address: str, redis: Redis, suffix: str
+) -> None:
+    bad_night(redis, suffix)
+    try:
+        for maxmemory, words in ((0, "10 of 10 queues"), (1, "Memory is full")):
+            redis.config_set("maxmemory", maxmemory)
+            show_as(browser, DESK)
+            browser.get(address)
+            until(browser, words)
+            first_queue = browser.find_element(By.CSS_SELECTOR, ".queues .sum + tr")
+            trouble = browser.find_element(By.CLASS_NAME, "trouble")
+
+            assert first_queue.rect["y"] + 30 <= 900
+            if not suffix:
+                assert trouble.get_property("scrollHeight") <= trouble.rect["height"]
+            show_as(browser, PHONE)
+            assert browser.execute_script(_LOOKS)[0] <= PHONE
+    finally:
+        redis.config_set("maxmemory", 0)
+
+
 def brightness(colour: str) -> int:
     return sum(int(part) for part in colour.removeprefix("rgb(").strip(")").split(","))

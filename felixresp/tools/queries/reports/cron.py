@@ -25,6 +25,9 @@ class CronRow:
     last_id: bytes = b""
     fields: Sequence[tuple[bytes, bytes]] = ()
     allowed: Sequence[str] = ()
+    last_state: str = ""  # "dead" or "retrying" if the last run has failed.
+    last_group: bytes = b""
+    last_reason: bytes = b""
 
     def job_id(self, entry_id: bytes) -> bytes:
         """The own ID of the run with this entry."""
@@ -38,6 +41,7 @@ class CronPage:
     shards_down: int = 0
     matching: int = 0
     stopped: int = 0
+    dead: int = 0  # The schedules whose last run died.
     schedules: Sequence[CronRow] = ()
     following: CronRow | None = None  # The first of the next page.
 

@@ -22,6 +22,7 @@ async def cron(visit: Visit) -> Page:
     page = read_cron_page(reply, ROWS)
     context = {
         "reports": reports,
+        "elsewhere": () if page.matching else await visit.elsewhere(),
         "page": page,
         "search": text,
         "is_first": not any(start),

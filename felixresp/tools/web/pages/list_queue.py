@@ -15,7 +15,9 @@ async def list_queue(visit: Visit) -> Page | Message:
     found = await server.run(ask_queues("MATCH", exactly(key)))
     if not found.lists.rows:
         text = "It is empty or was removed, or you lack the permission to view it."
-        return Message(404, f"No list {printable(key)}", text)
+        return Message(
+            404, f"No list {printable(key)}", text, elsewhere=await visit.elsewhere(key)
+        )
     row, elements, refusal = found.lists.rows[0], [], ""
     try:
         elements = await server.run(read_ends(key, row.length))

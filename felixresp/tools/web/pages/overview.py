@@ -6,27 +6,33 @@ from contextlib import suppress
 from dataclasses import replace
 
 from felixresp.client.errors import ReplyError
-from felixresp.client.shortage_advice import Advice
 from felixresp.tools.display.diagnosis import (
     Finding,
     NextStep,
     findings,
     headline,
-    sentence,
 )
 from felixresp.tools.display.explanations import pattern_line
+from felixresp.tools.display.problems import Problem, problems
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.overview import Overview, exactly
 from felixresp.tools.queries.queues import affected, ask_queues
 from felixresp.tools.queries.queues.groups import as_description, describe_each
 from felixresp.tools.queries.queues.reasons import find_cause
-from felixresp.tools.queries.reports.task_stats import NO_TASKS, Tasks
+from felixresp.tools.queries.reports.databases import (
+    Database,
+    other_databases,
+)
+from felixresp.tools.queries.reports.task_stats import NO_TASKS
 from felixresp.tools.web.pages.tasks import failed_tasks
 from felixresp.tools.web.visit import SKIP_MAX, Page, Visit
 
 ROWS = 20
 REFRESH_S = 5
 _FINDINGS = 7
+_PROBLEMS_MAX = 12
+# More are folded, so that the table of queues begins on the first screen.
+_UNFOLDED, _UNFOLDED_IF_FULL = 5, 3
 _STATE_FILTERS = (
     "look",
     "paused",
@@ -63,6 +69,12 @@ async def overview(visit: Visit) -> Page:
     found = await visit.session.server.run(ask_queues(*arguments))
     tasks = NO_TASKS if search or state_filter or skip else await failed_tasks(visit)
     full = await visit.session.server.shortages()
+    others = await visit.session.server.run(other_databases(containing(search)))
+    listed = [
+        await _completed(visit, one, found.now)
+        for one in problems(findings(found), tasks.failing, found.now)[:_PROBLEMS_MAX]
+    ]
+    unfolded = _UNFOLDED_IF_FULL // len(full) if full else _UNFOLDED
     # One pager turns the pages of both tables.
     lists = {"": found.lists.count, "look": found.lists.unconsumed}.get(state_filter, 0)
     total = max(found.matching, lists)
@@ -74,9 +86,12 @@ async def overview(visit: Visit) -> Page:
             "alarm": full
             or found.lists.unconsumed
             or any(map(found.states.get, _ALARM_STATES)),
-            "headline": _headline(found, tasks, full, search),
+            "headline": _no_match(found, search, others)
+            or headline(found, tasks, full, others),
+            "elsewhere": others,
             "failing": tasks.failing,
-            "findings": await _findings(visit, found),
+            "problems": listed[:unfolded],
+            "folded": listed[unfolded:],
             "lists": found.lists.in_state(state_filter),
             "search": search,
             "state_filter": state_filter,
@@ -91,10 +106,12 @@ async def overview(visit: Visit) -> Page:
     )
 
 
-def _headline(found: Overview, tasks: Tasks, full: list[Advice], search: str) -> str:
-    if search and not found.streams and not found.lists.count:
-        return f"No queue has “{search}” in its name"
-    return headline(found, tasks, full)
+def _no_match(found: Overview, search: str, others: list[Database]) -> str:
+    """Return the headline of a search that has found nothing, or else none."""
+    if not search or found.streams or found.lists.count:
+        return ""
+    where = " in this database" if others else ""
+    return f"No queue{where} has “{search}” in its name"
 
 
 def containing(text: str) -> bytes:
@@ -102,12 +119,10 @@ def containing(text: str) -> bytes:
     return b"*%b*" % exactly(text.encode("utf-8", "replace"))
 
 
-async def _findings(visit: Visit, found: Overview) -> list[tuple[Finding, str]]:
-    """Return each finding with its sentence."""
-    return [
-        (await _allowed(visit, one), await _sentence(visit, one, found.now))
-        for one in findings(found)
-    ]
+async def _completed(visit: Visit, problem: Problem, now: int) -> Problem:
+    """Add what takes more requests: the user's permissions, and a missing reason."""
+    one = await _allowed(visit, problem.finding)
+    return replace(problem, finding=one).with_cause(await _cause(visit, one, now), now)
 
 
 async def _allowed(visit: Visit, one: Finding) -> Finding:
@@ -121,11 +136,8 @@ async def _allowed(visit: Visit, one: Finding) -> Finding:
     return replace(one, badge=replace(one.badge, step=NextStep.WHY))
 
 
-async def _sentence(visit: Visit, one: Finding, now: int) -> str:
-    group = one.group
-    if group.state == "dying" and group.dead_letters > _LETTERS_MAX:
-        return one.sentence
-    cause = pattern_line(
-        await visit.session.server.run(find_cause(one.stream, group, now))
-    )
-    return sentence(one.stream, group, now, cause) if cause else one.sentence
+async def _cause(visit: Visit, one: Finding, now: int) -> str:
+    if one.group.state == "dying" and one.group.dead_letters > _LETTERS_MAX:
+        return ""
+    trips = find_cause(one.stream, one.group, now)
+    return pattern_line(await visit.session.server.run(trips))

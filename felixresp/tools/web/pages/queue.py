@@ -43,7 +43,12 @@ async def queue(visit: Visit) -> Page | Message:
     stream, now = await visit.session.server.run(find_queue(key))
     if stream is None:
         text = "It was removed or renamed, or you lack the permission to view it."
-        return Message(404, f"No queue {printable(key)}", text)
+        return Message(
+            404,
+            f"No queue {printable(key)}",
+            text,
+            elsewhere=await visit.elsewhere(key),
+        )
     first = stream.groups[0].name if stream.groups else None
     name = visit.name("group") or first
     full = await visit.session.server.shortages()

@@ -25,6 +25,7 @@ async def search(visit: Visit) -> Page | Message:
             break
     context = {
         "reports": reports,
+        "elsewhere": () if found.jobs or found.results else await visit.elsewhere(),
         "search": text,
         "key": key,
         "found": found,

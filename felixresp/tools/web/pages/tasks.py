@@ -29,6 +29,7 @@ async def tasks(visit: Visit) -> Page:
     found = await _read(visit, tasks_request(key, *[task] if task else ()), sort)
     context = {
         "found": found,
+        "elsewhere": () if found.rows else await visit.elsewhere(key),
         "alarm": bool(found.failing),
         "key": key,
         "task": task,

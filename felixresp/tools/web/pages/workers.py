@@ -27,6 +27,7 @@ async def workers(visit: Visit) -> Page:
     replies = [await visit.ask(*one) for one in worker_requests(names, jobs)]
     context = {
         "reports": reports,
+        "elsewhere": () if roster.names else await visit.elsewhere(),
         "roster": roster,
         "workers": read_workers(replies, jobs),
         "name": name,

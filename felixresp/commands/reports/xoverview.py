@@ -19,14 +19,16 @@ from felixresp.commands.glob import Match, matcher, only_match
 from felixresp.commands.groups.held_by import held_by
 from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.groups.top_k import TopK
-from felixresp.commands.groups.xoverview_full import shortages
-from felixresp.commands.groups.xoverview_lists import (
+from felixresp.commands.incremental import Steps, run_incrementally
+from felixresp.commands.reports.xoverview_databases import DATABASES, other_databases
+from felixresp.commands.reports.xoverview_full import shortages
+from felixresp.commands.reports.xoverview_lists import (
     ListRow,
     keys_in_use,
     list_order,
     list_row,
 )
-from felixresp.commands.groups.xoverview_queues import (
+from felixresp.commands.reports.xoverview_queues import (
     ATTENTION,
     DEAD,
     ORDERS,
@@ -37,8 +39,7 @@ from felixresp.commands.groups.xoverview_queues import (
     Ranking,
     as_line,
 )
-from felixresp.commands.groups.xoverview_totals import Hours, StreamRow, Sums
-from felixresp.commands.incremental import Steps, run_incrementally
+from felixresp.commands.reports.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.row import Row
 from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.due import NEVER
@@ -167,6 +168,9 @@ def _one_of(choices: Container[bytes], args: Args) -> bytes:
 def xoverview(ctx: Context, args: Args) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
+    if args and args.peek().upper() == DATABASES:
+        args.token()
+        return run_incrementally(other_databases(ctx, args))
     options = Options()
     while args:
         options.read(args.token(), args)
@@ -470,7 +474,7 @@ class _Overview:
 
 
 ROWS: tuple[Row, ...] = (
-    Row("XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
+    Row("XOVERVIEW [DATABASES] [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
         " [COUNT count] [WORST count] [HOUR] [LISTS] [BYQUEUE] [FULL]",
         xoverview, -1, "readonly @stream @consume", None,
         "stream", "0.2.0",

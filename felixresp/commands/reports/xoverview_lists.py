@@ -6,20 +6,18 @@ rates are above 0.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
 from felixresp.commands.context import Context
 from felixresp.commands.glob import matcher
 from felixresp.engine.collections.list_value import ListValue
+from felixresp.engine.keys.list_index import QUEUE_NAME
 from felixresp.engine.rates import DIGITS, MINUTE_MS
 from felixresp.protocol.reply import Reply
 
 _KEYS_PER_UNIT = 50  # Checking this many keys costs one unit of work, like one group.
 _QUEUE_LENGTH_MIN = 10  # A shorter list that was never popped from is taken for data.
-# The queues of Celery (its default), RQ, Sidekiq, Laravel and BullMQ.
-_QUEUE_NAME = re.compile(rb"celery(\x06\x16\d)?|(rq:)?queues?:[^:]+|bull:[^:]+:wait")
 
 
 class ListRow(NamedTuple):
@@ -104,7 +102,7 @@ def list_row(ctx: Context, key: bytes) -> ListRow | None:
         length >= _QUEUE_LENGTH_MIN or value.popped or (rate and rate.ever_popped)
     )
     since_ms = value.waiting_ms
-    if since_ms < 0 and _QUEUE_NAME.fullmatch(key):  # Only its name says what it is.
+    if since_ms < 0 and QUEUE_NAME.fullmatch(key):  # Only its name says what it is.
         since_ms = ledger.rates.began_ms
     if is_queue and _is_unconsumed(ctx, value, since_ms):
         return row._replace(unconsumed_since=ctx.on_the_wall(since_ms))
@@ -116,5 +114,10 @@ def _is_unconsumed(ctx: Context, value: ListValue, since_ms: int) -> bool:
     holds replies or a cache."""
     if value.expire_ms is not None or not 0 < since_ms <= ctx.now_ms - MINUTE_MS:
         return False
+    return not is_ignored(ctx, value.key)
+
+
+def is_ignored(ctx: Context, key: bytes) -> bool:
+    """Whether the setting ignored-lists says that this list is no queue."""
     patterns = ctx.settings.ignored_lists.encode("utf-8", "surrogateescape").split()
-    return not any(matcher(pattern)(value.key) for pattern in patterns)
+    return any(matcher(pattern)(key) for pattern in patterns)

@@ -1,0 +1,88 @@
+"""Join the findings with the failing tasks, so that each failure is said once."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
+
+from felixresp.engine.partitions import queue_of
+from felixresp.tools.display.diagnosis import (
+    Badge,
+    Finding,
+    NextStep,
+    Severity,
+    sentence,
+)
+from felixresp.tools.display.task_stats import outage_size, task_reason
+from felixresp.tools.queries.overview import Group, Stream
+from felixresp.tools.queries.reports.task_stats import TaskRow
+
+_REASONS_MAX = 2
+_Place = tuple[bytes, bytes]  # A queue and a group.
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """A group's finding, with its failing tasks."""
+
+    finding: Finding
+    tasks: Sequence[TaskRow] = ()
+
+    @property
+    def named_tasks(self) -> Sequence[TaskRow]:
+        """The worst task of each of the first reasons."""
+        by_reason: dict[str, TaskRow] = {}
+        for task in self.tasks:
+            by_reason.setdefault(task_reason(task), task)
+            if len(by_reason) == _REASONS_MAX:
+                break
+        return list(by_reason.values())
+
+    def with_cause(self, cause: str, now: int) -> Problem:
+        """Add the reason behind the group's state, unless a named task has it."""
+        if not cause:
+            return self
+        one = self.finding
+        if any(_has_reason(task, cause) for task in self.named_tasks):
+            # The task also says more than one of its jobs that keeps failing.
+            text = sentence(one.stream, replace(one.group, failing_id=b""), now)
+        else:
+            text = sentence(one.stream, one.group, now, cause)
+        return replace(self, finding=replace(one, sentence=text))
+
+
+def _has_reason(task: TaskRow, reason: str) -> bool:
+    """Whether the reason fits the task's pattern, which may have been cut."""
+    pattern = task_reason(task).removesuffix("…").replace("[", "[[]")
+    return fnmatchcase(reason, f"{pattern}*")
+
+
+def problems(
+    findings: Sequence[Finding], failing: Sequence[TaskRow], now: int
+) -> list[Problem]:
+    """Return a problem for each group with a finding or a failing task. The findings
+    keep their order, and those that need no attention stay last."""
+    by_place: dict[_Place, list[TaskRow]] = {}
+    for task in failing:
+        if task.queue is not None and task.group is not None:
+            by_place.setdefault((task.queue, task.group), []).append(task)
+    found = []
+    for one in findings:
+        tasks = by_place.pop((queue_of(one.stream.key), one.group.name), [])
+        found.append(Problem(one, tasks))
+    found += (_of_tasks(place, tasks, now) for place, tasks in by_place.items())
+    return sorted(found, key=_can_wait)
+
+
+def _can_wait(problem: Problem) -> bool:
+    return problem.finding.badge.severity is Severity.IDLE and not problem.tasks
+
+
+def _of_tasks(place: _Place, tasks: Sequence[TaskRow], now: int) -> Problem:
+    """Make up for the finding of a group in which too few jobs fail for one."""
+    (queue, name), worst = place, tasks[0]
+    step = NextStep.RETRIES if worst.failed > worst.dead else NextStep.LETTERS
+    badge = Badge(Severity.WARN, "Task failing", step)
+    group = Group(name, "runs")
+    return Problem(Finding(Stream(queue), group, badge, outage_size(worst, now)), tasks)
