@@ -120,6 +120,7 @@ class Checkpointer:
         self._floor_bytes = 0  # Cheap lower bound of _limit_bytes.
         self._due_ms: int | None = None
         self._retry_ms: int | None = None
+        self._just_failed = False  # Since the last step, whose time may be long past.
         self._late_ms: int | None = None  # When the running checkpoint became late.
         self._requested = False  # Another checkpoint is to follow the running one.
         # Carried over from a failed one.
@@ -203,6 +204,10 @@ class Checkpointer:
     def advance(self, now_ms: int, *, all_submitted: bool) -> int | None:
         """Do one step; return the ms until the next, or None if there is no work."""
         self._now_ms = now_ms
+        if self._just_failed and self._retry_ms is not None:
+            # The whole delay must pass: it shows whether freed disk space stays free.
+            self._retry_ms = now_ms + _RETRY_MS
+        self._just_failed = False
         limits = self._limits
         self._floor_bytes = min(limits.checkpoint_bytes, limits.journal_max_bytes // 2)
         checkpoint = self._checkpoint
@@ -343,4 +348,5 @@ class Checkpointer:
             return
         self.failing = str(failure)
         self._retry_ms = self._now_ms + _RETRY_MS
+        self._just_failed = True
         self._journal.recheck_space()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -145,6 +146,27 @@ def test_a_change_that_no_disk_of_this_size_takes_is_undone(
     assert "no room" in harness.keyspace.ledger.notices[0]
     add(harness)
     assert harness.stream().length == 2
+    harness.store.close()
+
+
+def test_a_checkpoint_that_fails_between_ticks_waits_a_whole_second(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A runaway log must have time to show itself before the journal is lent."""
+    harness, _ = on_disk(tmp_path, 60 * MiB)
+    add(harness)
+    checkpointer = harness.store._checkpointer
+    with monkeypatch.context() as patch:
+        write = Mock(side_effect=MemoryError)
+        patch.setattr("felixresp.storage.checkpoint.image.write", write)
+        assert not harness.store.checkpoint(wait=True)
+
+    harness.tick(990)  # Most of this passed before the failure.
+    harness.tick(990)
+    assert checkpointer.failing
+    assert not checkpointer.running
+
+    wait_until(harness.store.writable, harness)
     harness.store.close()
 
 
