@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 import sys
 from argparse import Namespace
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
@@ -15,67 +15,72 @@ from felixresp.cli.admin.dead_search import (
     ALL,
     Search,
     add_filters,
+    read_filters,
+    refuse_empty_filters,
     search,
     server_time,
 )
 from felixresp.cli.admin.dead_tables import letter_lines, reason_lines
-from felixresp.cli.admin.entry import only_partition
+from felixresp.cli.admin.entry import in_several_partitions
 from felixresp.cli.admin.invocation import Subparsers, describe
+from felixresp.cli.admin.queue_argument import (
+    add_queue,
+    existing_queue,
+    may_be_id,
+    queue_name,
+    with_group,
+)
+from felixresp.cli.failures import warn
+from felixresp.cli.jobs.filters import refuse_empty_ids
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted, number
-from felixresp.tools.queries.connection import Client, Request
+from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.details import Letter, Reason
-from felixresp.tools.queries.queues import read_rows
+from felixresp.tools.queries.finding import AmbiguousID, is_entry_id
+from felixresp.tools.queries.queues.letter_change import (
+    EXAMPLES,
+    LetterChange,
+    find_letters,
+    with_fields,
+)
 from felixresp.tools.queries.queues.letters import reads_entries
+from felixresp.tools.queries.queues.lookup import QueueGroup
 
 _EPILOG = """
 examples:
+  felixresp dead {0} mail 01a29bd4c552e0a1b6f3d98c47e25a10
   felixresp dead {0} mail senders 1797906491730-0
-  felixresp dead {0} mail senders --reason timeout --until 10m --yes
-  felixresp dead {0} mail senders --pattern 5f0c2a9e
+  felixresp dead {0} mail --reason timeout --until 10m --yes
+  felixresp dead {0} mail --pattern 5f0c2a9e
 
 Select dead letters by ID, by filters, or with --all. The command previews the
 selection and asks for confirmation. Jobs that fail after the preview are not
 affected.
 """
-_LATEST = 3  # Dead letters previewed for a filter.
-_SHOWN_MAX = 20  # Dead letters previewed for a selection by ID.
-_BATCH = 1000  # IDs per request.
 
 
 @dataclass(frozen=True, slots=True)
-class _Change:
+class _Wording:
     name: str
     summary: str
     description: str
     question: str
     done: str
-    needs_entry: bool
-
-
-@dataclass(frozen=True, slots=True)
-class _Plan:
-    """The preview, and the requests that carry out the change."""
-
-    count: int
-    reasons: Sequence[Reason]
-    latest: Sequence[Letter]
-    requests: Sequence[Request]
 
 
 _CHANGES = (
-    _Change(
+    _Wording(
         "redrive",
         "retry dead letters",
         "Redrive dead letters: they are redelivered before new jobs of their priority,"
         " with their attempt count reset.",
         "Redrive",
         "redriven",
-        needs_entry=True,
     ),
-    _Change(
+    _Wording(
         "discard",
         "remove dead letters permanently",
         "Remove jobs from the dead-letter queue permanently: they are not delivered to"
@@ -83,7 +88,6 @@ _CHANGES = (
         " QUEUE.",
         "Discard",
         "discarded",
-        needs_entry=False,
     ),
 )
 
@@ -92,11 +96,8 @@ def add_parsers(commands: Subparsers) -> None:
     for change in _CHANGES:
         command = commands.add_parser(change.name, help=change.summary)
         describe(command, change.description, _EPILOG.format(change.name))
-        command.add_argument("key", help="name of the queue")
-        command.add_argument("group", help="name of the consumer group")
-        command.add_argument(
-            "id", nargs="*", help=f"entry IDs of the dead letters to {change.name}"
-        )
+        add_queue(command)
+        command.add_argument("id", nargs="*", help="the jobs' entry IDs or own IDs")
         add_filters(command)
         command.add_argument(
             "--all", action="store_true", help="select every dead letter"
@@ -113,114 +114,128 @@ def add_parsers(commands: Subparsers) -> None:
             help="preview the selection and change nothing",
         )
         add_yes(command)
-        command.set_defaults(act=_run, change=change)
+        command.set_defaults(act=_run, wording=change)
 
 
 def _run(server: Client, args: Namespace) -> int:
-    selection, change = search(server, args), args.change
+    refuse_empty_filters(args)
+    queue, wording = _queue_and_ids(server, args), args.wording
+    selection = search(server, queue, args)
     if bool(args.id) + bool(selection.filters) + args.all != 1:
         msg = "select dead letters in one way: by IDs, by filters or with --all"
         raise FatalError(msg)
-    terminal = Terminal()
+    terminal, change = Terminal(), LetterChange(wording.name, queue.group)
+    limit = ALL if args.limit is None else max(args.limit, 0)
+    reasons: Sequence[Reason] = ()
     if args.id:
-        plan = _plan_by_ids(selection, change, _by_ids(selection, args.id))
+        _add_named(change, _named_letters(server, queue, args)[:limit])
     elif args.limit is not None or reads_entries(selection.options):
-        count = ALL if args.limit is None else args.limit
-        found = selection.letters(count, terminal.show_scanned)
-        plan = _plan_by_ids(selection, change, chain.from_iterable(found))
+        # By ID, so that a text search scans the entries only once.
+        for letters in selection.letters(limit, terminal.show_scanned):
+            change.add_letters(letters)
         terminal.show_progress("")
     else:
-        plan = _plan_by_filter(selection, change, by_pattern=not args.json)
+        reasons = _add_matches(change, selection, by_pattern=not args.json)
     if not args.json and (args.dry_run or not args.yes):
-        for line in _preview(terminal, selection, plan):
-            print(line)
-    applies = plan.count and not args.dry_run
-    if applies and not confirmed(f"\n{change.question} {number(plan.count)}?", args):
-        print(f"Nothing was {change.done}.")
-        return 1
-    done = _apply(server, change, plan) if applies else 0
+        print(*_preview(terminal, selection, change, reasons), sep="\n")
+    if change.count and not args.dry_run:
+        if not confirmed(f"\n{wording.question} {number(change.count)}?", args):
+            print(f"Nothing was {wording.done}.")
+            return 1
+        _apply(server, change, wording)
     if args.json:
-        print(json_line({"found": plan.count, "done": done, "reasons": plan.reasons}))
+        print(json_line({"found": change.count, "done": change.done}, reasons=reasons))
     elif not args.dry_run:
-        print(_result(change, plan.count, done))
+        print(_result(change, wording))
     return 0
 
 
-def _apply(server: Client, change: _Change, plan: _Plan) -> int:
-    done = 0
-    for request in plan.requests:
+def _queue_and_ids(server: Client, args: Namespace) -> QueueGroup:
+    """Return the queue. If the group was left out, move the first ID to the others."""
+    queue = existing_queue(server, args.key, or_own_stream=True)
+    if may_be_id(queue, args.group) and not (args.all or read_filters(server, args)):
+        args.group, args.id = None, [args.group, *args.id]
+    refuse_empty_ids(*args.id)
+    return with_group(queue, args.group)
+
+
+def _named_letters(server: Client, queue: QueueGroup, args: Namespace) -> list[Letter]:
+    """Find the dead letters by their IDs, or raise FatalError. An entry that is none is
+    skipped, but only after a group: otherwise it may be the group, mistyped."""
+    letters: dict[tuple[bytes, bytes], Letter] = {}
+    for id_ in dict.fromkeys(map(os.fsencode, args.id)):
         try:
-            done += server.ask(*request)
-        except (FatalError, ReplyError):
-            if done:
-                share = f"{number(done)} of {number(plan.count)}"
-                print(f"{share} were {change.done}.", file=sys.stderr)
-            raise
-    return done
+            found = server.run(find_letters(queue.group_keys, queue.group, id_))
+        except AmbiguousID as error:
+            raise in_several_partitions(id_, [job.key for job in error.jobs]) from None
+        if not found:
+            missing = f"{queue_name(queue)} has no dead letter {printable(id_)}"
+            if args.group is None or not is_entry_id(id_):
+                msg = f"nothing was changed: {missing}"
+                raise FatalError(msg)
+            warn(missing)
+        letters |= {(one.stream, one.id): one for one in found}
+    return list(letters.values())
 
 
-def _by_ids(selection: Search, ids: Sequence[str]) -> Sequence[Letter]:
-    """Return the dead letters with these IDs, skipping other IDs."""
-    letters = []
-    for id_ in dict.fromkeys(map(os.fsencode, ids)):
-        if found := read_rows(Letter, selection.ask("LIST", id_, id_)):
-            key = only_partition(id_, [one.stream for one in found], selection.key)
-            letters += [one for one in found if one.stream == key]
-    return letters
+def _add_named(change: LetterChange, letters: Sequence[Letter]) -> None:
+    change.add_letters(letters)
+    for one in letters:
+        if not change.applies_to(one):
+            warn(f"{printable(one.id)} can only be discarded: deleted from the stream")
 
 
-def _plan_by_ids(
-    selection: Search, change: _Change, letters: Iterable[Letter]
-) -> _Plan:
-    """Plan a change by ID, so that a text search scans the entries only once."""
-    chosen: dict[bytes, list[bytes]] = {}
-    first = list[Letter]()
-    for letter in letters:
-        if letter.present or not change.needs_entry:
-            chosen.setdefault(letter.stream, []).append(letter.id)
-        if len(first) < _SHOWN_MAX:
-            first.append(letter)
-    requests: list[Request] = [
-        ("XDLQ", change.name, key, selection.group, *ids[at : at + _BATCH])
-        for key, ids in chosen.items()
-        for at in range(0, len(ids), _BATCH)
-    ]
-    return _Plan(sum(map(len, chosen.values())), (), first, requests)
-
-
-def _plan_by_filter(selection: Search, change: _Change, *, by_pattern: bool) -> _Plan:
-    """Plan a change by filter. Its time bound excludes jobs that fail after the
-    preview, however long the confirmation takes."""
-    latest = list(chain.from_iterable(selection.letters(_LATEST)))
+def _add_matches(
+    change: LetterChange, selection: Search, *, by_pattern: bool
+) -> Sequence[Reason]:
+    """Select by filter, and return the reasons. A time bound excludes jobs that fail
+    after the preview, however long the confirmation takes."""
+    latest = list(chain.from_iterable(selection.letters(EXAMPLES)))
     if not latest:
-        return _Plan(0, (), (), ())
+        return ()
     fixed = selection.until(latest[0].dead_at + 1)
-    counts = fixed.ask(change.name, "ALL", "DRYRUN")
-    requests = [
-        fixed.request(key, change.name, "ALL", "LIMIT", count)
-        for key, count in counts.items()
-        if count  # LIMIT 0 would mean all.
-    ]
-    reasons = fixed.reasons(by_pattern=by_pattern)
-    return _Plan(sum(counts.values()), reasons, latest, requests)
+    selection.server.run(change.count_matches(fixed.keys, fixed.options))
+    pages = (
+        iter([latest]) if all(map(change.applies_to, latest)) else fixed.letters(ALL)
+    )
+    while change.lacks_examples and (letters := next(pages, None)):
+        change.add_examples(letters)
+    return fixed.reasons(by_pattern=by_pattern)
 
 
-def _preview(terminal: Terminal, selection: Search, plan: _Plan) -> Iterator[str]:
+def _preview(
+    terminal: Terminal,
+    selection: Search,
+    change: LetterChange,
+    reasons: Sequence[Reason],
+) -> Iterator[str]:
     now = server_time(selection.server)
-    yield terminal.paint(counted(plan.count, "dead letter"), BOLD)
-    if plan.reasons:
+    yield terminal.paint(counted(change.count, "dead letter"), BOLD)
+    if reasons:
         yield ""
-        yield from reason_lines(terminal, plan.reasons, now)
-    if plan.latest:
+        yield from reason_lines(terminal, reasons, now)
+    if examples := [selection.server.run(with_fields(one)) for one in change.examples]:
         yield ""
-        yield from letter_lines(terminal, selection.key, plan.latest, now)
-    deleted = sum(one.count for one in plan.reasons) - plan.count
+        yield from letter_lines(terminal, selection, examples, now)
+        if change.count > len(examples):
+            yield f"and {number(change.count - len(examples))} more"
+    deleted = sum(one.count for one in reasons) - change.count
     if deleted > 0:
         yield f"{number(deleted)} more can only be discarded: deleted from the stream."
 
 
-def _result(change: _Change, count: int, done: int) -> str:
-    text = f"{number(done)} {change.done}."
-    if done < count:
-        return f"{text} {number(count - done)} had already been removed."
+def _apply(server: Client, change: LetterChange, wording: _Wording) -> None:
+    try:
+        server.run(change.run())
+    except (FatalError, ReplyError):
+        if change.done:
+            share = f"{number(change.done)} of {number(change.count)}"
+            print(f"{share} were {wording.done}.", file=sys.stderr)
+        raise
+
+
+def _result(change: LetterChange, wording: _Wording) -> str:
+    text = f"{number(change.done)} {wording.done}."
+    if change.done < change.count:
+        return f"{text} {number(change.count - change.done)} had already been removed."
     return text

@@ -5,17 +5,21 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from itertools import chain
 
 from felixresp.cli.admin.dead_search import (
     ALL,
     Search,
     add_filters,
+    read_filters,
     search,
     server_time,
 )
 from felixresp.cli.admin.dead_tables import letter_lines, reason_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
+from felixresp.cli.admin.queue_argument import named_queue
+from felixresp.cli.failures import warn
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
@@ -34,6 +38,7 @@ _DESCRIPTION = "List a group's dead letters, newest first, with their failure re
 _EPILOG = """
 examples:
   felixresp dead list                   the groups that have dead letters
+  felixresp dead list mail --task shop.send --text ann@example.com
   felixresp dead list mail senders --since 1h --reason-contains timeout
 
 With --json, each dead letter is one line.
@@ -78,16 +83,38 @@ def _list(server: Client, args: Namespace) -> int:
 def _lines(server: Client, args: Namespace) -> Iterable[str]:
     terminal = Terminal()
     if args.key is None:
+        if read_filters(server, args):
+            warn("the filters are ignored: name a queue to apply them")
         options = "STATE", "dead", "SORT", "dead-letters", "COUNT", _GROUPS_MAX
         if args.json:  # Its released lines are those of streams.
             overview = read_overview(server.ask("XOVERVIEW", *options))
         else:
             overview = server.run(ask_queues(*options))
         return _groups(terminal, overview, as_json=args.json)
-    selection, count = search(server, args), ALL if args.all else args.count
+    queue = named_queue(server, args, or_own_stream=True)
+    selection, count = search(server, queue, args), ALL if args.all else args.count
     if args.json:
-        return map(json_line, chain.from_iterable(selection.letters(count)))
-    return _letters(terminal, selection, count)
+        letters = chain.from_iterable(selection.letters(count))
+        return (_letter_json(selection, letter) for letter in letters)
+    return chain(_letters(terminal, selection, count), _in_reasons(selection))
+
+
+def _letter_json(selection: Search, letter: Letter) -> str:
+    if matches := selection.matches(letter):
+        return json_line(letter, found_in=matches[0].place)
+    return json_line(letter)
+
+
+def _in_reasons(selection: Search) -> Iterator[str]:
+    """Point to the reasons that have the text of --text, which searches only fields."""
+    text = selection.text("TEXT")
+    if not text or selection.text("REASONCONTAINS"):
+        return
+    with suppress(ReplyError):
+        if any(replace(selection, filters={"REASONCONTAINS": text}).letters(1)):
+            names = selection.key, selection.group
+            command = hint("dead list", *names, reason_contains=text)
+            yield f"Some have this text in their reason: {command}"
 
 
 def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterator[str]:
@@ -143,13 +170,15 @@ def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]
             return
         yield ""
         yield from reason_lines(terminal, reasons, now)
-    is_empty = not reasons
+    listed = 0
     for letters in _batches(terminal, selection, count):
-        is_empty = False
+        listed += len(letters)
         yield ""
-        yield from letter_lines(terminal, selection.key, letters, now)
-    if is_empty:
+        yield from letter_lines(terminal, selection, letters, now)
+    if not listed and not reasons:
         yield "None found."
+    elif listed == count and not reasons:  # No heading has the total.
+        yield f"These are the newest {number(count)}; --all lists every match."
     if reasons and reasons[0].pattern_id and not selection.filters:
         names, first = (selection.key, selection.group), reasons[0]
         yield ""

@@ -10,15 +10,18 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
-from felixresp.cli.admin.queue_argument import named_queue, require_group
+from felixresp.cli.admin.queue_argument import require_group
+from felixresp.cli.jobs import filters as job_filters
 from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import Command
 from felixresp.clock import SystemClock
+from felixresp.tools.display.matches import Match, letter_matches
 from felixresp.tools.queries.connection import Arg, Client
 from felixresp.tools.queries.details import Letter, Reason
 from felixresp.tools.queries.overview import NOW, read_overview
 from felixresp.tools.queries.queues import ask_each
 from felixresp.tools.queries.queues.letters import LetterScan
+from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.queues.reasons import count_letters
 
 _UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -29,23 +32,19 @@ _PAGE = 1000
 
 def add_filters(parser: ArgumentParser) -> None:
     group = parser.add_argument_group("filters")
+    job_filters.add_filters(group, text_in="a field")
     group.add_argument(
         "--reason", metavar="TEXT", help="the failure reason starts with TEXT"
     )
     group.add_argument(
         "--reason-is",
         metavar="TEXT",
-        help="the failure reason is exactly TEXT; '' matches jobs without a reason",
+        help="the failure reason is exactly TEXT",
     )
     group.add_argument(
         "--reason-contains",
         metavar="TEXT",
         help="the failure reason has TEXT anywhere, also in its traceback",
-    )
-    group.add_argument(
-        "--pattern",
-        help="the failure reason has this pattern: its ID or its text, as 'dead list'"
-        " shows them",
     )
     group.add_argument(
         "--cause",
@@ -66,13 +65,14 @@ def add_filters(parser: ArgumentParser) -> None:
         metavar="WHEN",
         help="dead-lettered before WHEN: an age such as 2h, or a UTC time",
     )
-    group.add_argument("--text", help="a field of the job contains TEXT")
-    group.add_argument("--task", metavar="NAME", help="the job is of this task")
 
 
 def _parse_time(text: str) -> int:
     """Parse a time as Unix milliseconds, or an age as a negative number."""
     if found := _AGE.fullmatch(text):
+        if not int(found[1]):  # As a time it would be 1970, and select everything.
+            msg = "an age must be at least 1s"
+            raise ArgumentTypeError(msg)
         return -int(found[1]) * _UNITS_MS[found[2]]
     try:
         then = datetime.fromisoformat(text)
@@ -96,6 +96,14 @@ class Search:
     @property
     def options(self) -> Sequence[Arg]:
         return [word for option in self.filters.items() for word in option]
+
+    def text(self, option: str) -> bytes:
+        """Return the value of a filter for text, which is empty if there is none."""
+        value = self.filters.get(option)
+        return value if isinstance(value, bytes) else b""
+
+    def matches(self, letter: Letter) -> Sequence[Match]:
+        return letter_matches(letter, self.text("TEXT"), self.text("REASONCONTAINS"))
 
     def until(self, ms: int) -> Search:
         """Narrow the selection to jobs dead-lettered before ``ms``."""
@@ -132,26 +140,36 @@ class Search:
                 left -= len(found)
 
 
-def search(server: Client, args: Namespace) -> Search:
+def refuse_empty_filters(args: Namespace) -> None:
+    job_filters.refuse_empty_filters(args, "reason", "reason_is", "reason_contains")
+
+
+def search(server: Client, queue: QueueGroup, args: Namespace) -> Search:
     """Build the selection from the command line's filters."""
+    require_group(queue, "that could have dead letters")
+    filters = read_filters(server, args)
+    return Search(server, queue.key, queue.group_keys, queue.group, filters)
+
+
+def read_filters(server: Client, args: Namespace) -> Mapping[str, Arg]:
+    """Return the command line's filters as options of XDLQ."""
+    shared = job_filters.read_filter(args)
     filters: dict[str, Arg] = {}
     for option, text in (
         ("REASON", args.reason),
         ("REASONIS", args.reason_is),
         ("REASONCONTAINS", args.reason_contains),
-        ("PATTERN", args.pattern),
+        ("PATTERN", shared.pattern),
         ("CAUSE", args.cause),
         ("TEXT", args.text),
-        ("TASK", args.task),
+        ("TASK", shared.task),
     ):
         if text is not None:
             filters[option] = os.fsencode(text)
     for option, ms in (("SINCE", args.since), ("UNTIL", args.until)):
         if ms is not None:
             filters[option] = ms if ms >= 0 else server_time(server) + ms
-    queue = named_queue(server, args, or_own_stream=True)
-    require_group(queue, "that could have dead letters")
-    return Search(server, queue.key, queue.group_keys, queue.group, filters)
+    return filters
 
 
 def server_time(server: Client) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from felixresp.cli.admin.dead_search import Search
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.tools.display.escaping import (
@@ -54,10 +55,12 @@ def reason_lines(
 
 
 def letter_lines(
-    terminal: Terminal, queue: bytes, letters: Sequence[Letter], now: int
+    terminal: Terminal, search: Search, letters: Sequence[Letter], now: int
 ) -> Iterator[str]:
-    """The first column, with each job's partition, is left out if there are none."""
-    first = 0 if any(one.stream != queue for one in letters) else 1
+    """Yield a table, with the partitions and the matches of a text if there are any."""
+    first = 0 if any(one.stream != search.key for one in letters) else 1
+    found = ["; ".join(map(str, search.matches(one))) for one in letters]
+    end = None if any(found) else -1
     calls = [task_call(one.fields or ()) for one in letters]
     columns = (
         Column("Partition", is_name=True),
@@ -67,6 +70,7 @@ def letter_lines(
         Column("Last worker", is_name=True, drop_order=1),
         Column("Reason", is_name=True),
         Column("Task" if all(calls) else "Fields", is_name=True),
+        Column("Found in", is_name=True),
     )
     rows = [
         (
@@ -77,10 +81,11 @@ def letter_lines(
             printable(one.last_consumer),
             reason_line(one.reason),
             call or _fields(one),
+            where,
         )
-        for one, call in zip(letters, calls, strict=True)
+        for one, call, where in zip(letters, calls, found, strict=True)
     ]
-    yield from terminal.table(columns[first:], [row[first:] for row in rows])
+    yield from terminal.table(columns[first:end], [row[first:end] for row in rows])
 
 
 def _fields(letter: Letter) -> str:

@@ -10,10 +10,16 @@ from dataclasses import dataclass, field
 
 from felixresp.cli.admin.entry_steps import step_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.admin.queue_argument import named_queue
+from felixresp.cli.admin.queue_argument import (
+    add_queue,
+    named_queue,
+    queue_name,
+    require_group,
+)
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, Terminal
+from felixresp.client.cancelling import UNFINISHED
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.reply_maps import read_map
 from felixresp.clock import SystemClock
@@ -25,6 +31,7 @@ from felixresp.tools.display.steps import unreadable
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.connection import Client, checked
 from felixresp.tools.queries.details import Description, EntryStory, Letter, Scheduled
+from felixresp.tools.queries.finding import find_by_own_id, is_entry_id
 from felixresp.tools.queries.overview import Overview, Stream, exactly, read_overview
 from felixresp.tools.queries.queues import ask_each, read_rows
 from felixresp.tools.queries.queues.lookup import QueueGroup
@@ -33,7 +40,7 @@ from felixresp.tools.queries.steps import Steps, read_steps
 _DESCRIPTION = "Show one job: its state, its delivery attempts and its fields."
 _EPILOG = """
 examples:
-  felixresp dead show mail senders 1797906491730-0
+  felixresp dead show mail 01a29bd4c552e0a1b6f3d98c47e25a10
   felixresp dead show mail senders 1797906491730-0 --json
 """
 _INDENT = "  "
@@ -57,16 +64,26 @@ def add_parser(commands: Subparsers) -> None:
         "show", help="show one job with its attempts and fields"
     )
     describe(command, _DESCRIPTION, _EPILOG)
-    command.add_argument("key", help="name of the queue")
-    command.add_argument("group", help="name of the consumer group")
-    command.add_argument("id", help="entry ID of the job")
+    add_queue(command)
+    command.add_argument("id", help="the job's entry ID or its own ID")
     command.set_defaults(act=show_entry, only_dead=True)
 
 
 def show_entry(server: Client, args: Namespace) -> int:
     queue = named_queue(server, args, or_own_stream=True)
-    group, id_ = queue.group, os.fsencode(args.id)
-    key = _stream_of(server, queue, id_, dead="only_dead" in args)
+    require_group(queue, "that could have dead letters")
+    group, id_, dead = queue.group, os.fsencode(args.id), "only_dead" in args
+    prefer = ("dead",) if dead else UNFINISHED
+    if job := server.run(find_by_own_id(queue.group_keys, group, id_, prefer)):
+        key, id_ = job.key, job.id
+    elif is_entry_id(id_):
+        key = _stream_of(server, queue, id_, dead=dead)
+    else:
+        msg = f"{queue_name(queue)} has no job {printable(id_)}; it may be finished"
+        if args.group is None and not dead:
+            msg = f"{printable(queue.key)} has no group or job {printable(id_)}"
+            msg += f"; its group is {printable(group)}"
+        raise FatalError(msg)
     entry = _ask(server, key, group, id_)
     _print(entry, f"{printable(key)} {printable(group)}", as_json=args.json)
     if entry.story.state == "dead" and not args.json:
@@ -88,27 +105,35 @@ def _stream_of(server: Client, queue: QueueGroup, id_: bytes, *, dead: bool) -> 
     if not found:
         msg = f"no partition of {printable(name)} has a job {printable(id_)}"
         raise FatalError(msg)
-    return only_partition(id_, found, name)
+    return _only_partition(id_, found, name)
 
 
-def only_partition(id_: bytes, keys: Sequence[bytes], name: bytes) -> bytes:
+def _only_partition(id_: bytes, keys: Sequence[bytes], name: bytes) -> bytes:
     """Raises FatalError if several partitions have the ID. The queue's own stream has
     no other name to go by, so it comes first."""
     if name in keys:
         return name
     if len(keys) > 1:
-        names = ", ".join(map(shell_quoted, keys))
-        msg = f"several partitions have a job {printable(id_)}: name one of {names}"
-        raise FatalError(msg)
+        raise in_several_partitions(id_, keys)
     return keys[0]
+
+
+def in_several_partitions(id_: bytes, keys: Sequence[bytes]) -> FatalError:
+    names = ", ".join(map(shell_quoted, keys))
+    return FatalError(
+        f"several partitions have a job {printable(id_)}: name one of {names}"
+    )
 
 
 def show_ticket(server: Client, queue: Stream, args: Namespace, now: int) -> int:
     """Show a scheduled job of a stream without groups, which XEXPLAIN cannot."""
     key, id_ = os.fsencode(args.key), os.fsencode(args.id)
-    jobs = {one.key: _scheduled(server, one.key, id_) for one in queue.streams}
+    keys = [one.key for one in queue.streams]
+    if own := server.run(find_by_own_id(keys, b"", id_, ("scheduled",))):
+        keys, id_ = [own.key], own.id
+    jobs = {one: _scheduled(server, one, id_) for one in keys if is_entry_id(id_)}
     keys = [each for each, job in jobs.items() if job]
-    job = jobs[only_partition(id_, keys, key)] if keys else None
+    job = jobs[_only_partition(id_, keys, key)] if keys else None
     if job is None:
         msg = f"{printable(key)} has no group, and no scheduled job {printable(id_)}"
         raise FatalError(msg)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from felixresp.cli.admin.entry import show_entry, show_ticket
 from felixresp.cli.admin.invocation import describe, perform
 from felixresp.cli.admin.list_details import show_list
 from felixresp.cli.admin.missing_queue import no_queue
+from felixresp.cli.admin.queue_argument import may_be_id, with_group
 from felixresp.cli.admin.queue_tables import group_lines, shortage_lines
 from felixresp.cli.admin.stream_details import (
     partition_lines,
@@ -47,6 +47,7 @@ from felixresp.tools.queries.queues.groups import (
     list_workers,
     oldest_position,
 )
+from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.queues.reasons import count_retries, retry_sample
 from felixresp.tools.queries.queues.schedules import Schedules, read_schedules
 
@@ -54,12 +55,12 @@ _DESCRIPTION = "Explain the state of a queue, a group or a job, and what to do n
 _EPILOG = """
 examples:
   felixresp explain mail
+  felixresp explain mail 01a29bd4c552e0a1b6f3d98c47e25a10
   felixresp explain mail senders 1797906491730-0
 
 An ID may be the ticket of a scheduled job. If the queue has one group or
 none, the group can be left out.
 """
-_ID = re.compile(r"[0-9]+-[0-9]+")
 _WORKERS_MAX = _REASONS_MAX = 10
 
 
@@ -88,7 +89,7 @@ def parser() -> ArgumentParser:
     command.add_argument(
         "group", nargs="?", help="name of the consumer group (default: every group)"
     )
-    command.add_argument("id", nargs="?", help="entry ID of one job to explain")
+    command.add_argument("id", nargs="?", help="entry ID or own ID of one job")
     return command
 
 
@@ -106,13 +107,15 @@ def _run(server: Client, args: Namespace) -> int:
         if lists.rows:
             return show_list(server, args, lists, now)
         raise no_queue(server, key)
-    names = [os.fsdecode(group.name) for group in stream.groups]
-    if len(names) <= 1 and args.group not in names and _ID.fullmatch(args.group or ""):
-        args.id = args.group
-        if not names:
+    if args.group is not None:
+        queue = QueueGroup(stream, b"", now)
+        if not stream.groups:
+            args.id = args.group
             return show_ticket(server, stream, args, now)
-        args.group = names[0]
-        return show_entry(server, args)
+        if may_be_id(queue, args.group):
+            args.group, args.id = None, args.group
+            return show_entry(server, args)
+        with_group(queue, args.group)  # Refuses a mistyped one.
     for line in _lines(server, args, stream, now):
         print(line)
     if not args.json:

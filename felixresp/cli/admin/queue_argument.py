@@ -65,6 +65,14 @@ def with_group(queue: QueueGroup, group: str | None) -> QueueGroup:
     return queue
 
 
+def may_be_id(queue: QueueGroup, word: str | None) -> bool:
+    """Whether the word after the queue's name can only be a job's ID, as the queue has
+    a single group, and that has another name."""
+    if word is None or len(queue.group_names) != 1:
+        return False
+    return replace(queue, group=os.fsencode(word)).lacks_group
+
+
 def require_group(queue: QueueGroup, purpose: str) -> None:
     """Raise FatalError if no group reads the queue."""
     if not queue.group_names and not queue.overview_error:

@@ -17,7 +17,6 @@ from felixresp.cli.output.terminal import BOLD, RED, Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.tools.display import task_stats as wording
-from felixresp.tools.display.escaping import shell_quoted
 from felixresp.tools.display.formatting import number
 from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.connection import Client
@@ -105,8 +104,8 @@ def _lines(
     headline = terminal.paint(f"{wording.tasks_headline(found, queue)}.", BOLD)
     yield f"{headline} {wording.tasks_period(found)}"
     if not found.failing:
-        tool = f"explain {shell_quoted(queue)}" if queue else "queues --sort retrying"
-        yield f"{wording.EARLIER}: felixresp {tool}"
+        tool = hint("explain", queue) if queue else hint("queues", sort="retrying")
+        yield f"{wording.EARLIER}: {tool}"
     yield ""
     if not found.rows:
         yield wording.HOW_COUNTED

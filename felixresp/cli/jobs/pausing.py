@@ -18,9 +18,9 @@ from felixresp.cli.admin.queue_argument import (
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.errors import ReplyError
 from felixresp.tools.display.formatting import counted
-from felixresp.tools.queries.connection import Client, checked
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.queues.groups import pause_or_resume
 
 
 class _Command(NamedTuple):
@@ -53,12 +53,13 @@ def _set_paused(server: Client, args: Namespace) -> int:
     if not confirmed(f"{args.verb.capitalize()} {name}{where}?", args):
         print("Nothing was changed.")
         return 1
-    replies = server.ask_all([("XGROUP", args.verb, each, group) for each in keys])
-    done = sum(not isinstance(reply, ReplyError) for reply in replies)
+    errors = server.run(pause_or_resume(args.verb, keys, group))
+    done = len(keys) - len(errors)
     if 0 < done < len(keys):
         share = f"only {done} of {len(keys)} partitions"
         print(f"{name} is {args.verb}d in {share}.", file=sys.stderr)
-    checked(replies)
+    if errors:
+        raise errors[0]
     state = {
         "key": queue.key,
         "group": group,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from felixresp.tools.display.escaping import printable, truncate, whole_characters
+from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.jobs import Fields
 
 _BEFORE, _AFTER = 12, 30  # Bytes around the text.
@@ -37,6 +38,16 @@ def match_of(text: bytes, fields: Fields, reason: bytes) -> Match:
             )
     # A list has only the start of each job.
     return Match("a long field", "…", printable(text), "…")
+
+
+def letter_matches(letter: Letter, in_fields: bytes, in_reason: bytes) -> list[Match]:
+    """Return where a dead letter has each of the texts that it was searched for."""
+    found = []
+    if in_fields:
+        found.append(match_of(in_fields, letter.fields or (), b""))
+    if in_reason:
+        found.append(match_of(in_reason, (), letter.reason))
+    return found
 
 
 def _before(value: bytes, end: int) -> str:

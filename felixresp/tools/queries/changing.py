@@ -12,6 +12,7 @@ from felixresp.client.round_trips import (
 )
 from felixresp.tools.queries.ending import Ended, Ending
 from felixresp.tools.queries.jobs import Job, first_values
+from felixresp.tools.queries.queues.letter_change import redrive
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 # The states in which each change applies.
@@ -93,8 +94,3 @@ class JobChange:
 
     def _xjob(self, subcommand: str) -> Command:
         return "XJOB", subcommand, self.job.key, self.group, self.job.id
-
-
-def redrive(key: bytes, group: bytes, ids: list[bytes]) -> RoundTrips[int]:
-    (count,) = yield from ask(("XDLQ", "REDRIVE", key, group, *ids))
-    return int(count)

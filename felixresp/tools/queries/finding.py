@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from felixresp.client.cancelling import UNFINISHED
-from felixresp.client.errors import FatalError
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
 from felixresp.engine.partitions import queue_of
@@ -16,6 +17,8 @@ from felixresp.tools.queries.jobs import EVERYWHERE, Filter, Job
 from felixresp.tools.queries.queues import ask_each, ask_each_if_possible
 
 ENTRY_ID = re.compile(rb"[0-9]{1,19}-[0-9]{1,19}")
+_ANY_ENTRY_ID = re.compile(rb"([0-9]{1,20})(?:-([0-9]{1,20}))?")
+_GENERATED_ID = re.compile(rb"[0-9]{13}-[0-9]{1,19}")
 _CRON_RUN = re.compile(rb".+([0-9]{13}-[0-9]{1,19})", re.DOTALL)
 _CANDIDATES = 100
 
@@ -54,6 +57,27 @@ def find_job(
             if job.own_id == id_:
                 return job
     return (yield from _search(keys, group, id_, prefer))
+
+
+def is_entry_id(id_: bytes) -> bool:
+    """Whether the server takes this for an entry ID, if only a bare number."""
+    found = _ANY_ENTRY_ID.fullmatch(id_)
+    return found is not None and all(int(part or 0) < 2**64 for part in found.groups())
+
+
+def find_by_own_id(
+    keys: Sequence[bytes], group: bytes, id_: bytes, prefer: Collection[str]
+) -> RoundTrips[Job | None]:
+    """Find a job for a command that takes entry IDs. Return None if there is no such
+    job, or if the ID is that of an entry, which needs no search."""
+    if not is_entry_id(id_):
+        return (yield from find_job(keys, group, id_, prefer))
+    # An own ID may look like one, as an order's number does. A user who may not run
+    # XJOB can still name entries.
+    with suppress(ReplyError):
+        if not (_GENERATED_ID.fullmatch(id_) or (yield from jobs_at(keys, group, id_))):
+            return (yield from _search(keys, group, id_, prefer))
+    return None
 
 
 def jobs_at(keys: Sequence[bytes], group: bytes, id_: bytes) -> RoundTrips[list[Job]]:

@@ -137,11 +137,11 @@ class Backend:
             lambda client: client.execute_command(*arguments), timeout_s
         )
 
-    async def run(self, trips: RoundTrips[T]) -> T:
+    async def run(self, trips: RoundTrips[T], timeout_s: float = _REPLY_S) -> T:
         """Raises SignedOut or Unreachable."""
 
         async def send(commands: list[Command]) -> list[Any]:
-            replies = await self._send(partial(_pipelined, commands), _REPLY_S)
+            replies = await self._send(partial(_pipelined, commands), timeout_s)
             return list(map(_in_round_trip, replies))
 
         try:

@@ -5,12 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from felixresp.client.errors import ReplyError
 from felixresp.engine.partitions import queue_of
-from felixresp.tools.queries.connection import Arg
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.queries.finding import ENTRY_ID, AmbiguousID, is_entry_id
+from felixresp.tools.queries.queues.letter_change import LetterChange, find_letters
 from felixresp.tools.queries.queues.letters import reads_entries
-from felixresp.tools.web.dead_letters.letter_filter import LetterFilter
+from felixresp.tools.queries.queues.lookup import QueueGroup
+from felixresp.tools.web.dead_letters.letter_filter import (
+    LetterFilter,
+    has_unusable_filter,
+)
+from felixresp.tools.web.dead_letters.search import letter_group
 from felixresp.tools.web.links import Value
-from felixresp.tools.web.visit import Visit
+from felixresp.tools.web.visit import Message, Visit
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +32,7 @@ class Action:
     is_destructive: bool = False  # Gets a red button.
 
 
+_UNCHANGED = "Nothing was changed"
 ACTIONS: Mapping[str, Action] = {
     "redrive": Action("Retry", "queued for retry", "redrive", "dead"),
     "discard": Action("Discard", "discarded", "discard", "dead", is_destructive=True),
@@ -35,28 +44,42 @@ ACTIONS: Mapping[str, Action] = {
 @dataclass(frozen=True, slots=True)
 class Plan:
     """A change to the jobs in ``ids``, or else to the ``count`` that match a filter.
-    An ID is that of the stream ``key``, unless it names a partition: ``ID@KEY``."""
+    ``ids`` are the keys of streams, each with an entry ID."""
 
     do: str
     key: bytes
     keys: Sequence[bytes]
     group: bytes
-    ids: Sequence[bytes]
+    ids: Sequence[tuple[bytes, bytes]]
     filters: LetterFilter
     count: int = 0
 
     @classmethod
-    async def read(cls, visit: Visit, now: int) -> Plan:
+    async def read(cls, visit: Visit, now: int) -> Plan | Message:
         """Read the plan from a request. Raises ValueError if it is malformed."""
         do = visit.text("do")
         if do not in ACTIONS:
             raise ValueError(do)
-        ids = visit.names("id") if visit.text("which") != "match" else ()
-        key = visit.name("key")
-        queue = await visit.queue(or_own_stream=True)
-        keys = list(_by_stream(key, ids)) or queue.group_keys
-        filters = LetterFilter.read(visit, now)
-        return cls(do, key, keys, queue.group, ids, filters, visit.number("count"))
+        named = visit.names("id") if visit.text("which") != "match" else ()
+        if not all(id_.strip() for id_ in named):
+            return Message(400, _UNCHANGED, "A job's ID is empty.")
+        if not named and has_unusable_filter(visit):
+            text = "A filter is empty or not valid. Select the dead letters again."
+            return Message(400, _UNCHANGED, text)
+        # Named jobs can be changed while another shard is down.
+        queue = await (visit.queue(ReplyError) if named else letter_group(visit))
+        if named and "group" not in visit.values and len(queue.group_names) > 1:
+            return Message(400, _UNCHANGED, "The queue has several groups: name one.")
+        ids = []
+        for id_ in named:
+            place = await _place_of(visit, queue, id_)
+            if isinstance(place, Message):
+                return place
+            if place not in ids:
+                ids.append(place)
+        keys = list(dict(ids)) or queue.group_keys
+        filters, count = LetterFilter.read(visit, now), visit.number("count")
+        return cls(do, queue.key, keys, queue.group, ids, filters, count)
 
     @property
     def action(self) -> Action:
@@ -71,32 +94,22 @@ class Plan:
         return len(self.ids) or self.count
 
     @property
-    def may_grow(self) -> bool:
-        """Whether to recount the matches before the change. A search of the entries is
-        too slow to repeat, and relies on LIMIT alone."""
-        return (
-            self.is_for_letters
-            and not self.ids
-            and not reads_entries(self.filters.arguments())
-        )
+    def named_ids(self) -> Sequence[bytes]:
+        """The IDs as a form has them: ``ID@KEY`` for that of a partition."""
+        return [id_ if key == self.key else id_ + b"@" + key for key, id_ in self.ids]
 
-    def command(self, key: bytes, limit: int) -> Sequence[Arg]:
-        """Build the command for one of the target's streams. With a filter, it changes
-        at most ``limit`` jobs."""
-        target = key, self.group
-        if not self.is_for_letters:
-            return "XGROUP", self.do.upper(), *target
-        which: Sequence[Arg] = _by_stream(self.key, self.ids).get(key, ())
-        if not self.ids:
-            if limit < 1:  # LIMIT 0 would mean all.
-                raise ValueError(limit)
-            which = "ALL", *self.filters.arguments(), "LIMIT", limit
-        return "XDLQ", self.do.upper(), *target, *which
-
-    async def count_matches(self, visit: Visit) -> int:
-        start = "XDLQ", self.do.upper()
-        which = self.group, "ALL", *self.filters.arguments(), "DRYRUN"
-        return sum([await visit.ask(*start, key, *which) for key in self.keys])
+    async def select(self, visit: Visit) -> LetterChange:
+        """Select the dead letters. A search of the entries is too slow to repeat, so it
+        keeps the count that its list has shown."""
+        change, filters = LetterChange(self.do, self.group), self.filters.arguments()
+        if self.ids:
+            for key, id_ in self.ids:
+                change.add_ids(key, [id_])
+        elif self.count and reads_entries(filters):
+            change.expect_matches(self.keys, filters, self.count)
+        else:
+            await visit.session.server.run(change.count_matches(self.keys, filters))
+        return change
 
     def values(self) -> Mapping[str, Value | None]:
         """Return the query values that show the confirmation again."""
@@ -110,12 +123,26 @@ class Plan:
         return values
 
 
-def _by_stream(name: bytes, ids: Sequence[bytes]) -> Mapping[bytes, Sequence[bytes]]:
-    """Raises ValueError for a stream that the confirmation would not name."""
-    found: dict[bytes, list[bytes]] = {}
-    for each in ids:
-        id_, _, key = each.partition(b"@")
-        if key and queue_of(key) != name:
+async def _place_of(
+    visit: Visit, queue: QueueGroup, named: bytes
+) -> tuple[bytes, bytes] | Message:
+    """Return the key and the entry ID for an ID of any kind. Raises ValueError for a
+    stream that the confirmation would not name."""
+    id_, _, key = named.partition(b"@")
+    if key and is_entry_id(id_):
+        if queue_of(key) != queue.key:
             raise ValueError(key)
-        found.setdefault(key or name, []).append(id_)
-    return found
+        return key, id_
+    # If it has left the queue's own stream, no partition's job may stand in for it.
+    if ENTRY_ID.fullmatch(named) and queue.key in queue.group_keys:
+        return queue.key, named
+    try:
+        trips = find_letters(queue.group_keys, queue.group, named)
+        found = await visit.session.server.run(trips)
+    except AmbiguousID as error:
+        text = "Several partitions have this ID. Name one in place of the queue:"
+        keys = ", ".join(printable(job.key) for job in error.jobs)
+        return Message(409, _UNCHANGED, text, keys)
+    if not found:
+        return Message(404, _UNCHANGED, f"There is no dead letter {printable(named)}.")
+    return found[0].stream, found[0].id

@@ -12,12 +12,8 @@ from felixresp.clock import SystemClock
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.overview import NOW, read_overview
 from felixresp.tools.queries.queues.lookup import QueueGroup, find_group
-from felixresp.tools.queries.reports.databases import (
-    Database,
-    databases_with,
-)
+from felixresp.tools.queries.reports.databases import Database, databases_with
 from felixresp.tools.web.access.sessions import Session
-from felixresp.tools.web.backend import NotAllowed
 from felixresp.tools.web.links import name_from_url
 
 _TEXT_MAX = 16 * 1024  # The longest failure reason.
@@ -96,12 +92,11 @@ class Visit:
         """The number of rows on earlier pages."""
         return min(self.number("skip"), SKIP_MAX)
 
-    async def queue(self, *, or_own_stream: bool = False) -> QueueGroup:
+    async def queue(self, *tolerated: type[ReplyError]) -> QueueGroup:
         """Return the queue and the group that the request names, or its first group.
-        With ``or_own_stream``, do without the partitions if the user may not list them.
+        After a ``tolerated`` error, do without the partitions.
         Raises ReplyError if the queue is missing."""
         group = self.name("group") if "group" in self.values else None
-        tolerated = (NotAllowed,) if or_own_stream else ()
         found = await self.session.server.run(
             find_group(self.name("key"), group, tolerated)
         )

@@ -83,7 +83,7 @@ def test_what_is_not_there_is_told(client: Redis, call: Calls) -> None:
 
     assert call.lines("explain", "log") == ["No group reads log. It has 1 entry."]
     assert "there is no queue *\\x1b: see " in call("explain", "*\x1b").stderr
-    assert "NOGROUP" in call("explain", "mail", "nobody").stderr
+    assert "no group or job nobody" in call("explain", "mail", "nobody").stderr
 
 
 def test_a_group_as_json(client: Redis, call: Calls) -> None:

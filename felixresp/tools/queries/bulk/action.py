@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.tools.queries.bulk.survey import Selection
-from felixresp.tools.queries.changing import redrive
 from felixresp.tools.queries.ending import Ended, Ending
+from felixresp.tools.queries.queues.letter_change import redrive
 
 STATES = "retrying", "scheduled"  # Every change applies to these.
 _NAMED_STATES = "waiting", "suspended"  # XJOB CANCELMANY takes these only if told to.

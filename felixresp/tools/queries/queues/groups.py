@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
 from felixresp.tools.queries.details import Claim, Description, Hour, Position, Worker
@@ -51,6 +52,14 @@ def as_description(described: Mapping[bytes, Description]) -> Description:
         paused=min(one.paused for one in each),
         allowed=[do for do in worst.allowed if all(do in one.allowed for one in each)],
     )
+
+
+def pause_or_resume(
+    do: str, keys: Sequence[bytes], group: bytes
+) -> RoundTrips[list[ReplyError]]:
+    """Pause or resume a group in each stream. Return the errors of those that fail."""
+    replies = yield [("XGROUP", do.upper(), key, group) for key in keys]
+    return [reply for reply in replies if isinstance(reply, ReplyError)]
 
 
 def oldest_position(

@@ -7,7 +7,9 @@ from dataclasses import dataclass, replace
 
 from felixresp.tools.display.escaping import printable, reason_line
 from felixresp.tools.display.formatting import timestamp
+from felixresp.tools.display.matches import Match, letter_matches
 from felixresp.tools.queries.connection import Arg
+from felixresp.tools.queries.details import Letter
 from felixresp.tools.web.links import Value
 from felixresp.tools.web.visit import Visit
 
@@ -27,6 +29,26 @@ AGES: Mapping[str, str] = {
 }
 _SINCE = {"15min": 15 * _MINUTE, "1h": _HOUR}
 _UNTIL = {"before-1h": _HOUR, "before-1d": _DAY, "before-7d": 7 * _DAY}
+_TEXTS = "reason", "exactly", "contains", "pattern", "task", "text"
+# "Has none" is a parameter of its own, because a change refuses an empty one.
+_HAS_NONE = {"task": "no_task", "pattern": "no_reason", "exactly": "empty_reason"}
+
+
+def has_unusable_filter(visit: Visit) -> bool:
+    """Whether a filter is empty or mistyped, so that a change would take too much."""
+    usable = {
+        name: bool(visit.name(name).strip()) for name in (*_TEXTS, *_HAS_NONE.values())
+    }
+    usable |= {name: visit.number(name) > 0 for name in ("since", "until")}
+    for name, choices in (("cause", CAUSES), ("age", AGES)):
+        usable[name] = visit.text(name) != "" and visit.text(name) in choices
+    return not all(usable.get(name, True) for name in visit.values)
+
+
+def _name_or_none(visit: Visit, field: str) -> bytes | None:
+    if field in visit.values:
+        return visit.name(field)
+    return b"" if visit.text(_HAS_NONE[field]) else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,15 +74,15 @@ class LetterFilter:
         cause = visit.text("cause")
         return cls(
             visit.text("reason"),
-            visit.name("exactly") if "exactly" in visit.values else None,
+            _name_or_none(visit, "exactly"),
             cause if cause in CAUSES else "",
             age,
             visit.text("text"),
             now - _SINCE[age] if age in _SINCE else visit.number("since"),
             now - _UNTIL[age] if age in _UNTIL else visit.number("until"),
             visit.text("contains"),
-            visit.name("pattern") if "pattern" in visit.values else None,
-            visit.name("task") if "task" in visit.values else None,
+            _name_or_none(visit, "pattern"),
+            _name_or_none(visit, "task"),
         )
 
     @property
@@ -107,7 +129,14 @@ class LetterFilter:
     def fixed_values(self) -> Mapping[str, Value | None]:
         """Return form values with absolute times, so the selection cannot drift."""
         times = {"since": self.since or None, "until": self.until or None}
-        return {**self.values(), "age": None, **times}
+        values = {**self.values(), "age": None, **times}
+        for name, has_none in _HAS_NONE.items():
+            if values[name] == b"":
+                values |= {name: None, has_none: 1}
+        return values
+
+    def matches(self, letter: Letter) -> Sequence[Match]:
+        return letter_matches(letter, self.text.encode(), self.contains.encode())
 
     def describe(self, now: int) -> str:
         parts = [] if self.task is None else [self.task_text]

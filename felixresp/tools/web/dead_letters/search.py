@@ -3,20 +3,32 @@
 from __future__ import annotations
 
 from asyncio import Lock
+from collections.abc import Sequence
 from dataclasses import replace
 
 from felixresp.clock import seconds
 from felixresp.engine.groups.dlq.reasons import summary_of
 from felixresp.tools.display.escaping import whole_characters
+from felixresp.tools.display.matches import Match
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.queues.letters import LetterScan, cursor_after
 from felixresp.tools.queries.queues.lookup import QueueGroup
+from felixresp.tools.web.backend import NotAllowed
 from felixresp.tools.web.dead_letters.letter_filter import LetterFilter
 from felixresp.tools.web.visit import Visit
 
 ROWS = 20
 _TURN_S = 0.2  # Scan time per request; then the page shows the progress.
 _FIELDS, _NAME_BYTES, _VALUE_BYTES = 8, 100, 200
+
+
+async def letter_group(visit: Visit) -> QueueGroup:
+    """Return the request's group, or else the one with most dead letters."""
+    found = await visit.queue(NotAllowed)
+    if "group" in visit.values or not found.group_names:
+        return found
+    fullest = max(found.queue.groups, key=lambda one: one.dead_letters)
+    return replace(found, group=fullest.name)
 
 
 class Search:
@@ -28,10 +40,11 @@ class Search:
     ) -> None:
         self.filters = filters
         self.letters: list[Letter] = []
+        self.matches: dict[tuple[bytes, bytes], Sequence[Match]] = {}  # By key and ID.
         self.next = b""  # The next page's cursor, if there is one.
         self.is_done = False
         self.scan = LetterScan(
-            target.group_keys, target.group, filters.arguments(), start, _brief
+            target.group_keys, target.group, filters.arguments(), start, self._shorten
         )
         self._all = all_
         self._lock = Lock()
@@ -54,8 +67,14 @@ class Search:
         is_full = len(self.letters) == ROWS and not self._all
         self.is_done = self.scan.is_done or is_full
 
+    def _shorten(self, letter: Letter) -> Letter:
+        """Note where a row matches, before that part is trimmed away."""
+        if len(self.letters) < ROWS:
+            self.matches[letter.stream, letter.id] = self.filters.matches(letter)
+        return brief(letter)
 
-def _brief(letter: Letter) -> Letter:
+
+def brief(letter: Letter) -> Letter:
     """Trim the reason and the fields to what one table row shows: pages are cached."""
     letter = replace(letter, reason=summary_of(letter.reason))
     if letter.fields is None:

@@ -23,7 +23,12 @@ from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.access.sessions import ACTIONS_MAX
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
-from felixresp.tools.web.pages.jobs import Queue, filter_values, find_queue, read_filter
+from felixresp.tools.web.pages.jobs import (
+    QueueView,
+    filter_values,
+    read_filter,
+    view_queue,
+)
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 WAIT_S = 2.0  # Then a request is answered with the progress.
@@ -50,7 +55,7 @@ class _Example(NamedTuple):
 
 class _Plan:
     def __init__(
-        self, queue: Queue, action: Action, back: Mapping[str, object]
+        self, queue: QueueView, action: Action, back: Mapping[str, object]
     ) -> None:
         self.queue, self.action, self.back = queue, action, back
         self.is_confirmed = self.is_ticked = False
@@ -91,7 +96,7 @@ class _Plan:
 
 
 async def select(visit: Visit) -> Redirect | Message:
-    queue, filter_ = await find_queue(visit), read_filter(visit)
+    queue, filter_ = await view_queue(visit), read_filter(visit)
     do, state = visit.text("do"), visit.text("state")
     if do not in CHANGES or state not in STATES_OF[do]:
         raise ValueError(do)
@@ -124,7 +129,7 @@ async def select(visit: Visit) -> Redirect | Message:
     return Redirect("bulk", {"id": id_})
 
 
-def _ticked(visit: Visit, queue: Queue, state: str) -> Selection:
+def _ticked(visit: Visit, queue: QueueView, state: str) -> Selection:
     """A row's value is its ID, a space, and what its key has after the queue's name."""
     jobs = []
     for value in dict.fromkeys(visit.names("job")):

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
 from felixresp.tools.display.formatting import number
+from felixresp.tools.queries.queues.groups import pause_or_resume
+from felixresp.tools.queries.queues.letter_change import LetterChange
 from felixresp.tools.web.backend import NotAllowed, Unreachable
 from felixresp.tools.web.plan import Plan
-from felixresp.tools.web.visit import Flash, Redirect, Visit
+from felixresp.tools.web.visit import Flash, Message, Redirect, Visit
 
 _TIMEOUT_S = 600  # A million dead letters take minutes.
 NO_REPLY = Flash(
@@ -16,32 +18,52 @@ NO_REPLY = Flash(
 )
 
 
-async def change(visit: Visit) -> Redirect:
+async def change(visit: Visit) -> Redirect | Message:
     plan = await Plan.read(visit, await visit.now())
-    limit = min(visit.number("limit") or plan.count, plan.count)
-    back, user = (plan.action.route, plan.route_values()), visit.session.user
-    done = streams_done = 0
-    if plan.is_for_letters and not plan.ids and limit < 1:
-        raise ValueError(limit)
+    if isinstance(plan, Message):
+        return plan
     try:
-        if plan.may_grow and (count := await plan.count_matches(visit)) > plan.count:
-            return Redirect("ask", plan.values(), _count_grew(plan, count))
-        for key in plan.keys:
-            command = plan.command(key, limit - done)
-            reply = await visit.session.server.ask(*command, timeout_s=_TIMEOUT_S)
-            done += reply if isinstance(reply, int) else 0
-            streams_done += 1
-            if not plan.ids and 0 < limit <= done:
-                break
+        if plan.is_for_letters:
+            return await _change_letters(visit, plan)
+        note = await _pause_or_resume(visit, plan)
     except ReplyError as error:
-        title = f"Nothing was {plan.action.done}."
-        if streams_done:
-            share = f"{number(streams_done)} of {number(len(plan.keys))}"
-            title = f"{plan.action.done.capitalize()} in only {share} partitions."
-        return Redirect(*back, refusal(title, user, error))
+        note = refusal(f"Nothing was {plan.action.done}.", visit.session.user, error)
     except Unreachable:
-        return Redirect(*back, NO_REPLY)
-    return Redirect(*back, _result(plan, done, limit))
+        note = NO_REPLY
+    return Redirect(plan.action.route, plan.route_values(), note)
+
+
+async def _change_letters(visit: Visit, plan: Plan) -> Redirect:
+    if not plan.amount:
+        raise ValueError(plan.count)
+    letters = await plan.select(visit)
+    if letters.count > plan.amount:
+        return Redirect("ask", plan.values(), _count_grew(plan, letters.count))
+    if not plan.ids:
+        letters.count = min(visit.number("limit") or plan.count, plan.count)
+    try:
+        await visit.session.server.run(letters.run(), _TIMEOUT_S)
+        note = _result(plan, letters)
+    except ReplyError as error:
+        if not letters.done:
+            raise
+        share = f"{number(letters.done)} of {number(letters.count)}"
+        note = refusal(
+            f"Only {share} were {plan.action.done}.", visit.session.user, error
+        )
+    return Redirect("dead", plan.route_values(), note)
+
+
+async def _pause_or_resume(visit: Visit, plan: Plan) -> Flash:
+    trips = pause_or_resume(plan.do, plan.keys, plan.group)
+    errors = await visit.session.server.run(trips)
+    if not errors:
+        return Flash(f"Group {plan.action.done}.")
+    if len(errors) == len(plan.keys):
+        raise errors[0]
+    share = f"{number(len(plan.keys) - len(errors))} of {number(len(plan.keys))}"
+    title = f"{plan.action.done.capitalize()} in only {share} partitions."
+    return refusal(title, visit.session.user, errors[0])
 
 
 def _count_grew(plan: Plan, count: int) -> Flash:
@@ -51,17 +73,13 @@ def _count_grew(plan: Plan, count: int) -> Flash:
     return Flash(f"Nothing was {plan.action.done} yet.", text)
 
 
-def _result(plan: Plan, done: int, limit: int) -> Flash:
-    if plan.action.route == "queue":
-        return Flash(f"Group {plan.action.done}.")
-    requested = len(plan.ids) or limit
-    gone = requested - done
-    text = (
-        f"{number(gone)} of the {number(requested)} had already been removed"
-        if gone
-        else ""
-    )
-    return Flash(f"{number(done)} {plan.action.done}.", f"{text}." if text else "")
+def _result(plan: Plan, letters: LetterChange) -> Flash:
+    text = ""
+    if gone := letters.count - letters.done:
+        text = (
+            f"{number(gone)} of the {number(letters.count)} had already been removed."
+        )
+    return Flash(f"{number(letters.done)} {plan.action.done}.", text)
 
 
 def refusal(title: str, user: str, error: ReplyError) -> Flash:

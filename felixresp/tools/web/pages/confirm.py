@@ -3,22 +3,43 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 
+from felixresp.client.errors import ReplyError
+from felixresp.client.round_trips import Command
+from felixresp.clock import seconds
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted
-from felixresp.tools.queries.details import Description
+from felixresp.tools.display.matches import Match
+from felixresp.tools.queries.details import Description, Letter
 from felixresp.tools.queries.queues.groups import describe_group
+from felixresp.tools.queries.queues.letter_change import (
+    EXAMPLES,
+    LetterChange,
+    letters_at,
+    with_fields,
+)
+from felixresp.tools.queries.queues.letters import LetterScan
+from felixresp.tools.web.dead_letters.search import brief
 from felixresp.tools.web.plan import Plan
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 TRIAL = 10  # Size of a trial redrive, to see whether the jobs succeed now.
+_SEARCH_S = 10  # For examples. Then the question shows those that it has.
+_NO_MATCH = Flash(
+    "No dead letters match.",
+    "They were already retried or discarded, or their entries were deleted.",
+)
+_Examples = Sequence[tuple[Letter, Sequence[Match]]]
 _Rows = Sequence[tuple[str, str]]
 
 
 async def question(visit: Visit) -> Page | Redirect | Message:
     now = await visit.now()
     plan = await Plan.read(visit, now)
+    if isinstance(plan, Message):
+        return plan
     if visit.text("which") == "chosen" and not plan.ids:
         values = {**plan.route_values(), **plan.filters.values()}
         text = "Select some dead letters, or all that match."
@@ -30,16 +51,17 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         return Message(
             403, "Read-only access", f"User {user} needs the permission @manage."
         )
-    if plan.may_grow:
-        filters = plan.filters.fixed(now)
-        count = await replace(plan, filters=filters).count_matches(visit)
-        plan = replace(plan, filters=filters, count=count)
-    if not plan.amount and plan.is_for_letters:
-        text = "They were already retried or discarded, or their entries were deleted."
-        return Redirect(
-            "dead", plan.route_values(), Flash("No dead letters match.", text)
-        )
-    arguments = plan.command(keys[0], plan.count)
+    command: Command = "XGROUP", plan.do.upper(), keys[0], plan.group
+    examples: _Examples = ()
+    if plan.is_for_letters:
+        plan = replace(plan, filters=plan.filters.fixed(now))
+        letters = await plan.select(visit)
+        if not letters.count:
+            return Redirect("dead", plan.route_values(), _NO_MATCH)
+        plan = replace(plan, count=0 if plan.ids else letters.count)
+        command = next(letters.commands())
+        with suppress(ReplyError):  # The user may change them, but not read them.
+            examples = await _examples(visit, plan, letters)
     partitions = f", in {counted(len(keys), 'partition')}" if len(keys) > 1 else ""
     context = {
         "plan": plan,
@@ -49,15 +71,31 @@ async def question(visit: Visit) -> Page | Redirect | Message:
             *_rows(plan, group, now),
         ],
         "trial": TRIAL if plan.do == "redrive" and plan.count > TRIAL else 0,
-        "command": arguments,
+        "command": command,
+        "examples": examples,
     }
     return Page("question.html", context, now)
+
+
+async def _examples(visit: Visit, plan: Plan, letters: LetterChange) -> _Examples:
+    """Return some of the dead letters, each with where it matches the filter."""
+    run = visit.session.server.run
+    if plan.ids:
+        for key, id_ in plan.ids:
+            if letters.lacks_examples:
+                letters.add_examples(await run(letters_at([key], plan.group, id_)))
+        return [(brief(await run(with_fields(one))), ()) for one in letters.examples]
+    scan = LetterScan(plan.keys, plan.group, plan.filters.arguments())
+    until_s = seconds() + _SEARCH_S
+    while letters.lacks_examples and not scan.is_done and seconds() < until_s:
+        letters.add_examples(await run(scan.step(EXAMPLES)))
+    return [(brief(one), plan.filters.matches(one)) for one in letters.examples]
 
 
 def _title(plan: Plan) -> str:
     if plan.is_for_letters:
         return f"{plan.action.verb} {counted(plan.amount, 'dead letter')}?"
-    return f"{plan.action.verb} {printable(plan.ids[0] if plan.ids else plan.group)}?"
+    return f"{plan.action.verb} {printable(plan.group)}?"
 
 
 def _rows(plan: Plan, group: Description, now: int) -> _Rows:
@@ -74,7 +112,7 @@ def _rows(plan: Plan, group: Description, now: int) -> _Rows:
 
 def _letter_rows(plan: Plan, group: Description, now: int) -> _Rows:
     which = ", ".join(
-        printable(id_.replace(b"@", b" in ", 1)) for id_ in plan.ids
+        printable(id_.replace(b"@", b" in ", 1)) for id_ in plan.named_ids
     ) or plan.filters.describe(now)
     effect = (
         _redrive_effect(plan, group) if plan.do == "redrive" else _discard_effect(plan)

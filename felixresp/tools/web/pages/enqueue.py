@@ -12,7 +12,7 @@ from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.jobs import new_fields, stream_for
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.pages.change import NO_REPLY, refusal
-from felixresp.tools.web.pages.jobs import Queue, find_queue
+from felixresp.tools.web.pages.jobs import QueueView, view_queue
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 _INPUTS = "task", "args", "kwargs", "fields"
@@ -22,7 +22,7 @@ _NOTHING = "Nothing was enqueued."
 
 
 async def enqueue_form(visit: Visit) -> Page | Message:
-    queue = await find_queue(visit)
+    queue = await view_queue(visit)
     if "enqueue" not in queue.allowed:
         text = f"User {visit.session.user or 'default'} needs +xjob|add and +xadd."
         return Message(403, "Read-only access", text)
@@ -31,7 +31,7 @@ async def enqueue_form(visit: Visit) -> Page | Message:
 
 async def enqueue(visit: Visit) -> Page | Redirect:
     """Ask about the form's job, or enqueue the job of a confirmation."""
-    queue = await find_queue(visit)
+    queue = await view_queue(visit)
     if visit.text("once"):
         return await _add(visit, queue)
     typed = {name: visit.values.get(name, ("",))[-1].strip() for name in _INPUTS}
@@ -63,12 +63,12 @@ async def enqueue(visit: Visit) -> Page | Redirect:
     return Page("jobs/question.html", context, queue.now)
 
 
-def _form(queue: Queue, typed: Mapping[str, str], mistake: str = "") -> Page:
+def _form(queue: QueueView, typed: Mapping[str, str], mistake: str = "") -> Page:
     context = {"queue": queue, "typed": typed, "mistake": mistake}
     return Page("jobs/enqueue.html", context, queue.now, 400 if mistake else 200)
 
 
-async def _add(visit: Visit, queue: Queue) -> Redirect:
+async def _add(visit: Visit, queue: QueueView) -> Redirect:
     session, once = visit.session, f"enqueue {visit.text('once')}"
     key = visit.name("stream") or queue.key
     if key not in queue.keys:

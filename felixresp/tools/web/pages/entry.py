@@ -15,7 +15,7 @@ from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.details import Attempt, Description, EntryStory, Letter
 from felixresp.tools.queries.overview import exactly, read_overview
 from felixresp.tools.queries.steps import read_steps
-from felixresp.tools.web.pages.jobs import find_queue, named_job
+from felixresp.tools.web.pages.jobs import named_job, view_queue
 from felixresp.tools.web.visit import Message, Page, Redirect, Visit
 from felixresp.tools.web.widgets.field_values import Value, read_value
 
@@ -71,7 +71,7 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
 
 async def _find_entry(visit: Visit, error: ReplyError) -> Redirect | Message:
     """Redirect a link that has a queue's name, a job's own ID, or no group."""
-    queue = await find_queue(visit)
+    queue = await view_queue(visit)
     job = await named_job(visit, queue) if queue.name is not None else None
     if job is None:
         if len(queue.keys) == 1 and str(error).startswith("NOGROUP"):

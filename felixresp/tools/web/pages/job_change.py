@@ -13,7 +13,7 @@ from felixresp.tools.queries.changing import APPLIES, JobChange
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.pages.change import NO_REPLY, refusal
-from felixresp.tools.web.pages.jobs import Queue, find_queue, named_job
+from felixresp.tools.web.pages.jobs import QueueView, named_job, view_queue
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 _UNCHANGED = "Nothing was changed."
@@ -21,7 +21,7 @@ _PERMISSIONS = {"dead-letter": "deadletter"}  # As XGROUP DESCRIBE names them.
 
 
 async def job_question(visit: Visit) -> Page | Redirect | Message:
-    queue, do = await find_queue(visit), visit.text("do")
+    queue, do = await view_queue(visit), visit.text("do")
     job = await _changeable(visit, queue)
     if not isinstance(job, Job):
         return job
@@ -49,7 +49,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
 
 
 async def change_job(visit: Visit) -> Redirect | Message:
-    queue, do = await find_queue(visit), visit.text("do")
+    queue, do = await view_queue(visit), visit.text("do")
     job = await _changeable(visit, queue)
     if not isinstance(job, Job):
         return job
@@ -90,7 +90,7 @@ async def apply(visit: Visit, change: JobChange) -> Flash:
     return Flash(title, content(change.job.fields))
 
 
-async def _changeable(visit: Visit, queue: Queue) -> Job | Redirect | Message:
+async def _changeable(visit: Visit, queue: QueueView) -> Job | Redirect | Message:
     """Fetch the job, if the change applies to it. Raises ValueError."""
     do = visit.text("do")
     if do not in APPLIES:
@@ -105,7 +105,7 @@ async def _changeable(visit: Visit, queue: Queue) -> Job | Redirect | Message:
 
 
 def _back(
-    visit: Visit, queue: Queue, state: str = ""
+    visit: Visit, queue: QueueView, state: str = ""
 ) -> tuple[str, Mapping[str, object]]:
     """A job's link names its partition, but the way back leads to the whole queue."""
     if visit.text("back") == "workers":

@@ -28,7 +28,7 @@ _GROUPS_SHOWN = 30
 
 
 @dataclass(frozen=True, slots=True)
-class Queue:
+class QueueView:
     """What the pages on jobs show of a queue, and what the user may do in it."""
 
     key: bytes  # Its name.
@@ -48,7 +48,7 @@ class Queue:
         return {"key": self.key, "group": self.name}
 
 
-async def find_queue(visit: Visit) -> Queue:
+async def view_queue(visit: Visit) -> QueueView:
     """Count the jobs of the request's queue. Raises ReplyError if it is missing."""
     found = await visit.queue()
     name = found.group if found.group_names else None
@@ -66,10 +66,10 @@ async def find_queue(visit: Visit) -> Queue:
         allowed += *group.allowed_on_jobs, *group.allowed_on_many_jobs
     if name is None:  # The server tells the permissions only for a group.
         allowed = ["run", "cancel", "enqueue", "runmany", "cancelmany"]
-    return Queue(found.key, found.keys, name, counts, allowed, found.now)
+    return QueueView(found.key, found.keys, name, counts, allowed, found.now)
 
 
-async def named_job(visit: Visit, queue: Queue) -> Job | Message | None:
+async def named_job(visit: Visit, queue: QueueView) -> Job | Message | None:
     """Return the job that the request names, in whichever of the queue's streams."""
     try:
         trips = find_job(queue.keys, queue.group, visit.name("id"))
@@ -108,7 +108,7 @@ def filter_values(filter_: Filter) -> Mapping[str, Value | None]:
 
 
 async def jobs(visit: Visit) -> Page | Message:
-    queue, filter_ = await find_queue(visit), read_filter(visit)
+    queue, filter_ = await view_queue(visit), read_filter(visit)
     state = visit.text("state") or ("" if filter_.pattern is None else "retrying")
     is_chosen = state in queue.counts
     if not is_chosen:
@@ -160,7 +160,7 @@ async def jobs(visit: Visit) -> Page | Message:
 
 
 async def _summary(
-    visit: Visit, queue: Queue, state: str, filter_: Filter
+    visit: Visit, queue: QueueView, state: str, filter_: Filter
 ) -> Summary | None:
     """Count for a while. With the parameter ``count``, go on from the last time."""
     if state not in action.STATES_OF["cancel"]:

@@ -13,7 +13,7 @@ from felixresp.tools.queries.queues.letters import START, reads_entries
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.queues.reasons import count_letters
 from felixresp.tools.web.dead_letters.letter_filter import AGES, CAUSES, LetterFilter
-from felixresp.tools.web.dead_letters.search import ROWS, Search
+from felixresp.tools.web.dead_letters.search import ROWS, Search, letter_group
 from felixresp.tools.web.visit import Page, Visit
 
 _REASONS_SHOWN = 20
@@ -48,10 +48,7 @@ class _PageState:
 
 
 async def letters(visit: Visit) -> Page:
-    target = await visit.queue(or_own_stream=True)
-    if "group" not in visit.values and target.group_names:
-        fullest = max(target.queue.groups, key=lambda one: one.dead_letters)
-        target = replace(target, group=fullest.name)
+    target = await letter_group(visit)
     began_s = seconds()
     now = await visit.now()
     group = await visit.session.server.run(
