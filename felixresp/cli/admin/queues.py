@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from argparse import ArgumentParser, Namespace
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -41,9 +42,7 @@ from felixresp.tools.queries.overview import (
 )
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.queries.queues.reasons import find_cause
-from felixresp.tools.queries.reports.databases import (
-    other_databases,
-)
+from felixresp.tools.queries.reports.databases import other_databases
 from felixresp.tools.queries.reports.task_stats import NO_TASKS, Tasks
 
 _DESCRIPTION = "Show which queues need attention and why, then list them, worst first."
@@ -144,11 +143,18 @@ def _state(text: str) -> str:
 def run(argv: Sequence[str]) -> int:
     command = parser()
     args = parse_with_server(command, argv)
-    if args.queue and b"://" in args.queue:  # Also beside --url, and if mistyped.
+    if args.queue and _is_meant_as_url(args):
         args.url, args.queue = os.fsdecode(args.queue), None
     if args.queue and args.match:
         command.error("give a queue's name or --match, not both")
     return invocation.perform(_run, args)
+
+
+def _is_meant_as_url(args: Namespace) -> bool:
+    """Whether the argument is a URL, if a mistyped one that may hold a password."""
+    if b"://" in args.queue:
+        return True
+    return not args.url and re.search(rb":/|:.*@", args.queue) is not None
 
 
 def _run(server: Client, args: Namespace) -> int:
