@@ -23,7 +23,7 @@ from felixresp.tools.queries.connection import Client
 _SUMMARIES = {
     "run": "run scheduled, retrying or suspended jobs now",
     "retry": "run failed jobs again now: retrying ones and dead letters",
-    "cancel": "delete unfinished jobs; running code is not killed",
+    "cancel": "delete unfinished jobs; --kill also ends their code",
     "dead-letter": "move retrying or scheduled jobs to the dead-letter queue",
 }
 _EPILOG = """
@@ -50,6 +50,14 @@ def add_parsers(commands: Subparsers) -> None:
         )
         add_selection(command, change)
         add_yes(command)
+        if change == "cancel":
+            command.add_argument(
+                "--kill",
+                action="store_const",
+                dest="change",
+                const="kill",
+                help="also end the running code of one job, and of its children",
+            )
         command.set_defaults(act=_run, change=change)
 
 
@@ -61,6 +69,9 @@ def _run(server: Client, args: Namespace) -> int:
         args.group, args.id = None, args.group
     if is_many == (args.id is not None) or (args.limit is not None and not is_many):
         msg = "name one job, or else select jobs: by --task, --pattern, --text or --all"
+        raise FatalError(msg)
+    if is_many and args.change == "kill":
+        msg = "--kill takes one job's ID: filters never select running jobs"
         raise FatalError(msg)
     queue = named_queue(server, args)
     if is_many:

@@ -126,5 +126,6 @@ def _rows(worker: Worker, now: int) -> Iterator[list[str]]:
         yield [*first, reports.queue_names(worker.queues), "", "", ""]
     for job in worker.jobs:
         place = reports.queue_name(job.key), printable(job.id)
-        yield [*first, *place, age(now - job.since), content(job.fields)]
+        mark = "(cancelling) " if job.state == "cancelling" else ""
+        yield [*first, *place, age(now - job.since), mark + content(job.fields)]
         first = ["", ""]

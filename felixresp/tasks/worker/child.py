@@ -183,7 +183,7 @@ class _Child:
     async def _acall(self, slot: int, job: ipc.Assignment, run: Run) -> None:
         _announce(job, run)
         if settlement := await self._watchdog.acall(slot, run):
-            if run.is_killed:  # It keeps its key until all of its code has ended.
+            if run.is_cancelled:  # It keeps its key until all of its code has ended.
                 await self._watchdog.wait_for_threads(run)
             self._finish(slot, job, run, settlement)
 

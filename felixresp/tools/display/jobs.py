@@ -17,6 +17,10 @@ NOT_ENDED = {
     "steps": "Its steps could not be discarded, so its children may still run",
     "parent": "Its parent could not be told, and finds out within an hour",
 }
+KILL_DELAY = (
+    "A task in a thread, such as a plain one without a timeout, is killed only when the"
+    " other jobs of its process have ended."
+)
 
 
 class Wording(NamedTuple):
@@ -40,6 +44,11 @@ CHANGES = {
         "Cancel",
         "was cancelled",
         "Only an unfinished job can be cancelled.",
+    ),
+    "kill": Wording(
+        "Cancel and kill",
+        "was cancelled",
+        "Only an unfinished or cancelling job can be killed.",
     ),
     "dead-letter": Wording(
         "Dead-letter",
@@ -67,13 +76,31 @@ def progress(job: Job, now: int) -> str:
         return f"attempt {job.attempts + 1} at {due(job.until, now)}"
     if job.state == "suspended":
         return f"at most until {due(job.until, now)}"
-    if job.state == "running":
+    if job.state in ("running", "cancelling"):
         return f"for {age(now - job.since)} on {printable(job.consumer)}"
     time = entry_time(job.id, now)
     return f"enqueued {time}" if time != printable(job.id) else "time unknown"
 
 
+def not_killed(error: str) -> str:
+    """Say why running code cannot be killed. ``error`` is the server's, if any."""
+    if error:
+        return (
+            "Its code was not killed: that needs a server of 0.5.0 or later, and the"
+            f" permission for XJOB KILL ({error})."
+        )
+    return (
+        "Its code was not killed: only felixresp worker 0.5.0 or later can do that."
+        " If the code still runs, restart its worker."
+    )
+
+
 def effect(change: str, job: Job) -> str:
+    if change == "kill":
+        return (
+            "The job and the children that it waits for are cancelled, and their"
+            f" workers end their code, as at a timeout. {KILL_DELAY}"
+        )
     if change in ("dead-letter", "give-up"):
         text = (
             "The job moves to the dead-letter queue at once, even if attempts are left,"
@@ -87,7 +114,7 @@ def effect(change: str, job: Job) -> str:
         return (
             "The job is deleted from the stream, for all groups, and is not retried."
             " Its code is not killed: a task stops at its next step or set_progress,"
-            " and otherwise runs to its end. If it then succeeds, its result says so."
+            " and otherwise runs to its end. Until then a task keeps its key."
             " The children that it waits for are cancelled too."
         )
     if change == "cancel":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from felixresp.client.cancelling import UNFINISHED, Place
+from felixresp.client.job_format import GROUP
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -20,6 +21,7 @@ APPLIES = {
     "run": ("scheduled", "retrying", "suspended"),
     "retry": ("scheduled", "retrying", "suspended", "dead"),
     "cancel": UNFINISHED,
+    "kill": (*UNFINISHED, "cancelling"),
     "dead-letter": ("scheduled", "retrying"),
 }
 
@@ -36,6 +38,8 @@ class JobChange:
         self.id = b""  # Set once the job is changed. A scheduled job gets a new one.
         self.ending = Ending()
         self.running_children: list[Place] = []  # That were cancelled with it.
+        self.killing: list[Place] = []  # Their workers were asked to end their code.
+        self.kill_refusals: list[str] = []  # An error, or empty if a worker cannot.
         self._user = user or "default"
 
     def run(self) -> RoundTrips[None]:
@@ -45,6 +49,7 @@ class JobChange:
             "run": self._run_now,
             "retry": self._redrive if self.job.state == "dead" else self._run_now,
             "cancel": self._cancel,
+            "kill": self._kill,
             "dead-letter": self._dead_letter,
             "give-up": self._give_up,
         }
@@ -67,6 +72,29 @@ class JobChange:
             self.id = job.id
             ended = Ended(as_text(job.id), job.state, "", first_values(job.fields))
             self.running_children = yield from self.ending.cancelled(job.key, [ended])
+
+    def _kill(self) -> RoundTrips[None]:
+        """Cancel the job, and ask for the end of its code and of its children's."""
+        job = self.job
+        if job.state == "cancelling":
+            self.id = job.id
+        else:
+            yield from self._cancel()
+        places = list(self.running_children)
+        kills: list[Command] = [("XJOB", "KILL", key, GROUP, i) for key, i in places]
+        if self.id and job.state in ("running", "cancelling"):
+            places.append((as_text(job.key), as_text(job.id)))
+            kills.append(self._xjob("KILL"))
+        for place, reply in zip(places, (yield kills), strict=True):
+            if reply == 1:
+                self.killing.append(place)
+            else:
+                self.kill_refusals.append(str(reply or ""))
+
+    def still_running(self) -> RoundTrips[int]:
+        """Count the jobs of ``killing`` whose code has not ended yet."""
+        reads = (("XJOB", "GET", key, self.group, id_) for key, id_ in self.killing)
+        return sum(row is not None for row in (yield from ask(*reads)))
 
     def _dead_letter(self) -> RoundTrips[None]:
         ((row,),) = yield from ask(self._xjob("DEADLETTER"))

@@ -56,7 +56,11 @@ def find_job(
         for job in (yield from jobs_at(keys, group, cron_run[1])):
             if job.own_id == id_:
                 return job
-    return (yield from _search(keys, group, id_, prefer))
+    found = yield from _search(keys, group, id_, prefer)
+    if found is None:
+        with suppress(ReplyError):  # A server before 0.5.0 lacks this state.
+            found = yield from _search(keys, group, id_, prefer, ("cancelling",))
+    return found
 
 
 def is_entry_id(id_: bytes) -> bool:
@@ -96,10 +100,14 @@ def _letters_without_entry(
 
 
 def _search(
-    keys: Sequence[bytes], group: bytes, own_id: bytes, prefer: Collection[str]
+    keys: Sequence[bytes],
+    group: bytes,
+    own_id: bytes,
+    prefer: Collection[str],
+    states: Sequence[str] = EVERYWHERE,
 ) -> RoundTrips[Job | None]:
     filter_ = Filter(own_id, is_for_fields=True)
-    scan = QueueScan(keys, group, EVERYWHERE, filter_, _CANDIDATES)
+    scan = QueueScan(keys, group, states, filter_, _CANDIDATES)
     best: Job | None = None
     while scan.cursor:
         yield from scan.step()

@@ -77,3 +77,20 @@ def test_a_reader_cannot_cancel(reader, redis):
     assert "Cancel…" not in reader.get("/workers").links
     assert "lacks the permission" in reader.send(form, ("token", token)).text
     assert "1 job running" in reader.get("/workers").heading
+
+
+@pytest.mark.parametrize("can_kill", [True, False])
+def test_the_second_button_kills_or_says_why_not(reader, call, redis, can_kill):
+    id_ = redis.xadd("exports", {"task": "export", "id": "own"})
+    option = ["CANCELLABLE"] if can_kill else []
+    redis.execute_command("XPOLL", "exports", "workers", "w1", *option)
+    question = reader.get(reader.get("/workers").links["Cancel…"])
+
+    done = reader.send(reader.get(question.links["Cancel and kill…"]).forms["job"])
+
+    heartbeat = f"XEXTEND exports workers 30000 IDS 1 {id_} CONSUMER w1 HEARTBEAT"
+    assert redis.execute_command(heartbeat) == [-2 if can_kill else 0]
+    assert ("was not killed" in done.text) != can_kill
+    assert ("Kill…" in done.links) == ("cancelling" in call("workers")) == can_kill
+    if can_kill:
+        assert id_ in call("jobs cancel exports own --kill --dry-run")

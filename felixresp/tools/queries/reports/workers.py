@@ -29,6 +29,7 @@ class RunningJob:
     since: int = 0
     fields: Fields = ()
     allowed: Sequence[str] = ()
+    state: str = "running"  # Or cancelling.
 
 
 @dataclass(frozen=True, slots=True)

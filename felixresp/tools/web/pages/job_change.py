@@ -8,7 +8,15 @@ from dataclasses import replace
 from felixresp.client.errors import ReplyError
 from felixresp.engine.partitions import queue_of
 from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.jobs import CHANGES, NOT_ENDED, content, effect, progress
+from felixresp.tools.display.jobs import (
+    CHANGES,
+    KILL_DELAY,
+    NOT_ENDED,
+    content,
+    effect,
+    not_killed,
+    progress,
+)
 from felixresp.tools.queries.changing import APPLIES, JobChange
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import Unreachable
@@ -17,7 +25,8 @@ from felixresp.tools.web.pages.jobs import QueueView, named_job, view_queue
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 _UNCHANGED = "Nothing was changed."
-_PERMISSIONS = {"dead-letter": "deadletter"}  # As XGROUP DESCRIBE names them.
+# As XGROUP DESCRIBE names them.
+_PERMISSIONS = {"dead-letter": "deadletter", "kill": "cancel"}
 
 
 async def job_question(visit: Visit) -> Page | Redirect | Message:
@@ -44,6 +53,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
         "button": f"{CHANGES[do].verb} the job{now}",
         "is_destructive": do != "run",
         "state": job.state,
+        "kill_id": job.id if (do, job.state) == ("cancel", "running") else None,
     }
     return Page("jobs/question.html", context, queue.now)
 
@@ -87,6 +97,10 @@ async def apply(visit: Visit, change: JobChange) -> Flash:
         text = " ".join(f"{NOT_ENDED[part]}." for part in failures)
         _, first_error = next(iter(failures.values()))
         return Flash(title, text, first_error)
+    if change.kill_refusals:
+        return Flash(title, not_killed(change.kill_refusals[0]))
+    if change.killing:
+        return Flash(title, f"Its worker was asked to end its code. {KILL_DELAY}")
     return Flash(title, content(change.job.fields))
 
 
@@ -108,6 +122,6 @@ def _back(
     visit: Visit, queue: QueueView, state: str = ""
 ) -> tuple[str, Mapping[str, object]]:
     """A job's link names its partition, but the way back leads to the whole queue."""
-    if visit.text("back") == "workers":
+    if visit.text("back") == "workers" or state == "cancelling":
         return "workers", {}
     return "jobs", {**queue.values, "key": queue_of(queue.key), "state": state}
