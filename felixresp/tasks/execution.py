@@ -26,7 +26,12 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from redis.exceptions import RedisError
 
-from felixresp.client.job_format import RESULT_TTL_S, store_failure, store_success
+from felixresp.client.job_format import (
+    RESULT_TTL_S,
+    store_cancelled,
+    store_failure,
+    store_success,
+)
 from felixresp.client.round_trips import Command, fields_of, run_trips
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report, send_reports
@@ -307,7 +312,13 @@ class Run:
         """End a cancelled job. Whether its code returned or raised does not matter."""
         delivery = self.delivery
         nack = release_cancelled(delivery.stream, delivery.receipt)
-        return Settlement("cancelled", [nack])
+        ttl_s = self.task.result_ttl if self.task else RESULT_TTL_S
+        # Whoever deleted the entry has stored this already, unless it was by hand.
+        result = store_cancelled(
+            delivery.stream, self.message.id, ttl_s, delivery.entry_id
+        )
+        result += self._app.result_commands(self.message, ttl_s)
+        return Settlement("cancelled", [*result, nack])
 
     def explained(self, error: BaseException) -> BaseException:
         if not (self.is_timed_out and isinstance(error, asyncio.CancelledError)):

@@ -10,7 +10,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from felixresp.client.job_format import RESULT_TTL_S, store_cancelled
 from felixresp.client.round_trips import Command, fields_of
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report
@@ -191,10 +190,8 @@ class Claims:
 
     def _send_outcome(self, claim: Claim, report: Report | None) -> None:
         if claim.is_cancelled:
-            job = claim.first
-            # Whoever deleted the entry has stored this already, unless it was by hand.
-            result = store_cancelled(job.stream, job.job_id, RESULT_TTL_S, job.id)
-            claim.commands = [*result, release_cancelled(job.stream, job.receipt)]
+            # The result before it cannot replace CANCELLED.
+            claim.commands[-1] = release_cancelled(self._stream, claim.first.receipt)
         if report and not claim.is_cancelled:
             self._reports.add(report, partial(self._settlements.add, claim))
         else:

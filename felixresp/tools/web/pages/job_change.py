@@ -92,7 +92,12 @@ async def apply(visit: Visit, change: JobChange) -> Flash:
         return Flash(_UNCHANGED, wording.refusal)
     if not change.id:
         return Flash(_UNCHANGED, f"The job is no longer {change.job.state}.")
-    title = f"The job {wording.done}."
+    return _outcome(change)
+
+
+def _outcome(change: JobChange) -> Flash:
+    """Describe a change that was made."""
+    title = f"The job {CHANGES[change.change].done}."
     if failures := change.ending.failures:
         text = " ".join(f"{NOT_ENDED[part]}." for part in failures)
         _, first_error = next(iter(failures.values()))
