@@ -312,7 +312,7 @@ class Run:
         """End a cancelled job. Whether its code returned or raised does not matter."""
         delivery = self.delivery
         nack = release_cancelled(delivery.stream, delivery.receipt)
-        ttl_s = self.task.result_ttl if self.task else RESULT_TTL_S
+        ttl_s = self._result_ttl_s
         # Whoever deleted the entry has stored this already, unless it was by hand.
         result = store_cancelled(
             delivery.stream, self.message.id, ttl_s, delivery.entry_id
@@ -436,7 +436,7 @@ class Run:
         report = parent and Report(parent, values.record_of(text))
         if (memory := self.steps.memory) and "progress" in memory.fields:
             text += f',"progress":{memory.fields["progress"]}'
-        stream, ttl_s = self.delivery.stream, self.task.result_ttl
+        stream, ttl_s = self.delivery.stream, self._result_ttl_s
         result = store_success(
             stream, self.message.id, ttl_s, text, self.delivery.entry_id
         )
@@ -457,8 +457,12 @@ class Run:
         parent = self._parent()
         return parent and Report(parent, record)
 
+    @property
+    def _result_ttl_s(self) -> float:
+        return self.task.result_ttl if self.task else RESULT_TTL_S
+
     def _store_failure(self, reason: str) -> list[Command]:
-        ttl_s = self.task.result_ttl if self.task else RESULT_TTL_S
+        ttl_s = self._result_ttl_s
         own = store_failure(self.delivery.stream, self.message.id, ttl_s, reason)
         return own + self._app.result_commands(self.message, ttl_s)
 
