@@ -16,11 +16,10 @@ from kombu.transport.redis import PRIORITY_STEPS, Channel
 from redis import ConnectionPool, OutOfMemoryError, RedisError, ResponseError
 
 from felixresp.celery.entries import Claim
-from felixresp.client.job_format import CELERY_FOLLOW_MAX_MS, side_key
+from felixresp.job_format import CELERY_FOLLOW_MAX_MS, GROUP, side_key
 
 Command = tuple[str | bytes | int, ...]
 
-GROUP = "workers"
 _SETTINGS = {
     "mode": "lease",
     "priority-field": "priority",

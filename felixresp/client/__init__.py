@@ -1,1 +1,1 @@
-"""What the library and the tools share: the job format, and operations on jobs."""
+"""What the library and the tools share: URLs, replies, and operations on jobs."""

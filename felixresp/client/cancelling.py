@@ -12,15 +12,6 @@ from itertools import groupby, islice
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from felixresp.client.job_format import (
-    GROUP,
-    RESULT_TTL_S,
-    cancelled_record,
-    job_id_of,
-    result_key,
-    status_of,
-    store_cancelled,
-)
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -30,6 +21,15 @@ from felixresp.client.round_trips import (
     raise_first_error,
 )
 from felixresp.client.step_format import children, join_key, open_joins, steps_key
+from felixresp.job_format import (
+    GROUP,
+    RESULT_TTL_S,
+    cancelled_record,
+    job_id_of,
+    result_key,
+    status_of,
+    store_cancelled,
+)
 
 UNFINISHED = "scheduled", "waiting", "running", "retrying", "suspended"
 _BATCH = 100

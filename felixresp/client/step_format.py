@@ -9,8 +9,8 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from felixresp.client.job_format import result_key
 from felixresp.client.round_trips import Command
+from felixresp.job_format import result_key
 
 KEEP_MS = 30 * 86_400_000  # After the job's last activity.
 SENT_BATCH = 100  # The children in each field ``sent:NAME:AT``.

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from felixresp.client.job_format import GROUP, result_key, status_of
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -26,6 +25,7 @@ from felixresp.client.step_format import (
     keep,
     steps_key,
 )
+from felixresp.job_format import GROUP, result_key, status_of
 
 
 class Report(NamedTuple):

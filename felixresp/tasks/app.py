@@ -19,9 +19,9 @@ from typing import (
     overload,
 )
 
-from felixresp.client.job_format import RESULT_TTL_S
 from felixresp.client.partitions import partition_keys
 from felixresp.client.round_trips import Command
+from felixresp.job_format import RESULT_TTL_S
 from felixresp.tasks import enqueueing, hooks
 from felixresp.tasks.codec import Codec, signature
 from felixresp.tasks.connection import ConnectionPool, checked_timeout

@@ -26,15 +26,16 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from redis.exceptions import RedisError
 
-from felixresp.client.job_format import (
+from felixresp.client.round_trips import Command, fields_of, run_trips
+from felixresp.client.step_format import Parent, error_record
+from felixresp.client.waking import Report, send_reports
+from felixresp.job_format import (
+    GROUP,
     RESULT_TTL_S,
     store_cancelled,
     store_failure,
     store_success,
 )
-from felixresp.client.round_trips import Command, fields_of, run_trips
-from felixresp.client.step_format import Parent, error_record
-from felixresp.client.waking import Report, send_reports
 from felixresp.tasks import hooks
 from felixresp.tasks.connection import in_thread
 from felixresp.tasks.errors import (
@@ -49,7 +50,7 @@ from felixresp.tasks.errors import (
     timed_out,
 )
 from felixresp.tasks.message import Message, TaskContext
-from felixresp.tasks.queues import GROUP, name_fields
+from felixresp.tasks.queues import name_fields
 from felixresp.tasks.retries import Backoff
 from felixresp.tasks.steps import values
 from felixresp.tasks.steps.stored import StoredSteps

@@ -11,10 +11,10 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from felixresp.client import cancelling
-from felixresp.client.job_format import job_id_of, result_key, time_of
 from felixresp.client.round_trips import fields_of, raise_first_error, run_trips
 from felixresp.client.step_format import steps_key
 from felixresp.client.waking import send_signal
+from felixresp.job_format import job_id_of, result_key, time_of
 from felixresp.tasks.connection import ConnectionPool, in_thread
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed

@@ -12,7 +12,7 @@ from threading import Event
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from felixresp.client.job_format import job_id_at, job_id_of
+from felixresp.job_format import job_id_at, job_id_of
 from felixresp.tasks.steps.api import StepMethods
 from felixresp.tasks.steps.direct import DirectSteps
 

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any
 
 from redis.exceptions import RedisError, ResponseError
 
-from felixresp.client.job_format import result_key
 from felixresp.client.round_trips import (
     Command,
     fields_of,
     raise_first_error,
     run_trips,
 )
+from felixresp.job_format import result_key
 from felixresp.system.processes import register_at_fork
 from felixresp.tasks.connection import ConnectionPool
 from felixresp.tasks.deploy.names import check_name

@@ -6,14 +6,13 @@ import random
 from dataclasses import dataclass, field
 from itertools import chain
 
-from felixresp.client.job_format import HASH_TAG
 from felixresp.client.partitions import partition_for, partition_keys
 from felixresp.client.round_trips import Command
+from felixresp.job_format import GROUP, HASH_TAG
 from felixresp.tasks.cron import Cron
 from felixresp.tasks.errors import YEAR_S
 from felixresp.tasks.message import Message
 
-GROUP = "workers"
 DUE_MS_MAX = 10**13 - 1  # The server takes 13 digits: up to the year 2286.
 DUE_MS_MIN = 10**11
 _FIELDS = "DUE-FIELD", "run_after", "UNIQUE-FIELD", "unique"

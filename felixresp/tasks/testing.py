@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from felixresp.client.round_trips import Command, raise_first_error, run_trips
 from felixresp.client.step_format import steps_key
 from felixresp.client.waking import send_reports
+from felixresp.job_format import GROUP
 from felixresp.tasks import hooks, producer
 from felixresp.tasks.django import plain
 from felixresp.tasks.errors import Suspended
@@ -23,7 +24,6 @@ from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.job import scheduled_jobs
 from felixresp.tasks.message import Message
 from felixresp.tasks.outbox.relay import move_once
-from felixresp.tasks.queues import GROUP
 from felixresp.worker.client import ResponseError
 
 if TYPE_CHECKING:

@@ -21,6 +21,7 @@ from felixresp.engine.ids import MAX_ID, EntryID, format_id
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
+from felixresp.job_format import ID_FIELDS
 from felixresp.protocol.reply import Reply
 
 _BYTES_MAX = 1024 * 1024  # Of the nodes and reasons that a call reads.
@@ -29,7 +30,7 @@ _AHEAD_MAX = 10_000  # Dead letters behind waiting jobs: each slows down the pol
 # Of maxmemory. A result takes more than its job did, and must not stop other queues.
 _RESULTS_SHARE = 0.75
 _CELERY_FIELD = b"message"  # Celery's results are in a backend of its own.
-_TASK_FIELDS = b"task", b"id", b"id_prefix", b"parent"
+_TASK_FIELDS = b"task", *ID_FIELDS, b"parent"
 
 _NO_DLQ = b"ERR only a group in mode lease has a dead-letter queue"
 _SHARED = (

@@ -35,23 +35,23 @@ from felixresp.commands.row import Row
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.intervention import scheduled
 from felixresp.engine.ids import MAX_ID, EntryID, InvalidID, format_id, parse_id
+from felixresp.engine.keys.results import CELERY_RESULT
 from felixresp.engine.scheduling.schedule import Page
 from felixresp.engine.streams.cache import evicted_nodes
 from felixresp.engine.streams.nodes import Node, View, decode_fields, encode_entry
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import field_value
 from felixresp.engine.strings.string_value import String
+from felixresp.job_format import ID_FIELDS, job_id_of, result_key, time_of
 from felixresp.protocol.reply import Map, Reply
 
 _LOOKUP, _EVERYTHING, _END = 0, 3, 4
 _WINDOWS_MS = {1: 200, 2: 10_000}  # Around a generated ID's time, by pass.
 FINISHED = b"%x.0.0" % _END  # A cursor at which nothing is left to search.
 _CURSOR = re.compile(rb"([0-4])\.([0-9a-f]{1,16})\.([0-9a-f]{1,33})")
-_GENERATED = re.compile(rb"[0-9a-f]{32}")
 _ENTRY_ID = re.compile(rb"[0-9]+-[0-9]+")
 _PREFIXED = re.compile(rb"(.+)([0-9]{13}-[0-9]+)", re.DOTALL)
-_HASH_TAG = re.compile(rb"[^{]*\{[^}]+\}")
-_CELERY_RESULT = b"celery-task-meta-"
+_TEXT = "latin-1"  # job_format takes text, and this maps any byte to it and back.
 _GET_JOB = b"xjob|get"
 _ID_BYTES, _RESULT_BYTES, _ROWS, _GROUPS = 1000, 64 * 1024, 50, 10
 _CALL_WORK, _LOAD_WORK, _ROW_WORK = 40_000, 100, 10
@@ -95,7 +95,7 @@ class _Search:
     def __init__(self, ctx: Context, id_: bytes, place: _Place) -> None:
         self._ctx, self._id, self._place = ctx, id_, place
         self._field = b"\r\n$2\r\nid\r\n$%d\r\n%b\r\n" % (len(id_), id_)
-        self._time_ms = int(id_[:12], 16) if _GENERATED.fullmatch(id_) else 0
+        self._time_ms = time_of(id_.decode(_TEXT))
         self._prefix, self._entry_id = _entry_id_in(id_)
         self._jobs: list[Reply] = []
         self._results: dict[bytes, Reply] = {}
@@ -104,7 +104,7 @@ class _Search:
     def run(self) -> Steps:
         pass_, first, _ = self._place
         if self._place == _Place():
-            self._add_result(b"", _CELERY_RESULT + self._id)
+            self._add_result(b"", CELERY_RESULT + self._id)
 
         def is_wanted(stream: Stream) -> bool:
             may_have_it = pass_ == _LOOKUP or stream.length or stream.schedule
@@ -264,13 +264,12 @@ def _job_at(stream: Stream, id_: EntryID) -> Job | None:
 
 def _own_id(job: Job) -> bytes:
     fields = decode_fields(job.entry)
-    prefix = field_value(fields, b"id_prefix")
-    return field_value(fields, b"id") or prefix + format_id(job.id)
+    own = {name.decode(): field_value(fields, name).decode(_TEXT) for name in ID_FIELDS}
+    return job_id_of(format_id(job.id).decode(), own).encode(_TEXT)
 
 
 def _result_key(stream_key: bytes, job_id: bytes) -> bytes:
-    tagged = stream_key if _HASH_TAG.match(stream_key) else b"{%b}" % stream_key
-    return b"%b:result:%b" % (tagged, job_id)
+    return result_key(stream_key.decode(_TEXT), job_id.decode(_TEXT)).encode(_TEXT)
 
 
 ROWS: tuple[Row, ...] = (

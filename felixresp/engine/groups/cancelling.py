@@ -20,9 +20,10 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import key_of, value_of
 from felixresp.engine.ids import EntryID, format_id
 from felixresp.engine.streams.nodes import decode_fields, encode_entry
+from felixresp.job_format import ID_FIELDS
 
 _LANE = b"lane"
-_SHOWN_FIELDS = b"task", b"id", b"id_prefix", b"args", b"kwargs", b"key"
+_SHOWN_FIELDS = b"task", *ID_FIELDS, b"args", b"kwargs", b"key"
 _VALUE_BYTES = 500
 
 

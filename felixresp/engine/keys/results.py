@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
 from felixresp.engine.collections.ranking import Ranking
 from felixresp.engine.strings.string_value import String
 from felixresp.engine.value import Value
+from felixresp.job_format import RESULT_KEY
 
-TASK_RESULT: Final = re.compile(rb"[^{]*\{[^}]+\}.*:result:")  # client/job_format.py
 CELERY_RESULT: Final = b"celery-task-meta-"  # It may follow a global_keyprefix.
 
 
 def is_result_key(key: bytes) -> bool:
-    if key.find(b":result:") >= 0 and TASK_RESULT.match(key) is not None:
+    if key.find(b":result:") >= 0 and RESULT_KEY.match(key) is not None:
         return True
     return key.find(CELERY_RESULT) >= 0
 

@@ -9,10 +9,10 @@ from hashlib import blake2b
 from itertools import count
 from typing import NamedTuple
 
-from felixresp.client.job_format import side_key
 from felixresp.client.round_trips import RoundTrips, ask, fields_of
+from felixresp.job_format import GROUP, side_key
 from felixresp.tasks.deploy import settings
-from felixresp.tasks.queues import GROUP, Queue
+from felixresp.tasks.queues import Queue
 
 _LEASE_MS = 4000
 _TAKEOVER_MS = 2500  # With less left, the lease's holder is late.

@@ -6,9 +6,9 @@ import re
 
 from redis.exceptions import ResponseError
 
-from felixresp.client.job_format import CELERY_FOLLOW_MAX_MS
 from felixresp.client.round_trips import RoundTrips, fields_of
-from felixresp.tasks.queues import GROUP, Queue
+from felixresp.job_format import CELERY_FOLLOW_MAX_MS, GROUP
+from felixresp.tasks.queues import Queue
 
 _BINDINGS = "_kombu.binding."  # With an exchange's name: the set of its queues.
 _SEPARATOR = "\x06\x16"  # The queue's name is the last part of a member.

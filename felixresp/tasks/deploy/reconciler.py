@@ -15,8 +15,8 @@ import time
 from collections.abc import Callable, Collection
 from itertools import chain
 
-from felixresp.client.job_format import side_key
 from felixresp.client.round_trips import RoundTrips, ask, fields_of
+from felixresp.job_format import side_key
 from felixresp.tasks.cron import Cron
 from felixresp.tasks.deploy import schedules, settings
 from felixresp.tasks.deploy.members import Members

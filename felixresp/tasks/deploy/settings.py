@@ -6,12 +6,11 @@ from collections.abc import Iterable
 from dataclasses import replace
 from itertools import chain
 
-from felixresp.client.job_format import side_key
 from felixresp.client.round_trips import Command, RoundTrips, ask, fields_of
+from felixresp.job_format import GROUP, side_key
 from felixresp.tasks.queues import (
     DEFAULT_SETTINGS,
     FIXED_SETTINGS,
-    GROUP,
     Queue,
 )
 

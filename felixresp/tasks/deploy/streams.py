@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import cache
 
-from felixresp.client.job_format import side_key
 from felixresp.client.partitions import PARTITIONS_MAX, partition_keys
 from felixresp.client.round_trips import RoundTrips, ask, fields_of
+from felixresp.job_format import side_key
 from felixresp.tasks.connection import ConnectionPool
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, read_marks
 from felixresp.tasks.queues import Queue

@@ -8,7 +8,7 @@ from typing import Any
 
 from django.utils import timezone
 
-from felixresp.client.job_format import result_key
+from felixresp.job_format import result_key
 from felixresp.tasks.django.framework import base
 
 _TIMES = "enqueued_at", "started_at", "last_attempted_at", "finished_at"

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from redis.exceptions import RedisError
 
-from felixresp.client.job_format import side_key
 from felixresp.client.round_trips import Command, raise_first_error
+from felixresp.job_format import side_key
 from felixresp.tasks.connection import until
 from felixresp.tasks.outbox.database import Database
 from felixresp.tasks.outbox.relay import Relay, without_resends

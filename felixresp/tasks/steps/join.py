@@ -11,7 +11,6 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any
 
 from felixresp.client.cancelling import UNFINISHED, read_jobs
-from felixresp.client.job_format import result_key, time_of
 from felixresp.client.partitions import partition_for
 from felixresp.client.round_trips import Command, ask
 from felixresp.client.step_format import (
@@ -23,10 +22,10 @@ from felixresp.client.step_format import (
     is_error,
     join_key,
 )
+from felixresp.job_format import GROUP, result_key, time_of
 from felixresp.tasks import hooks, producer
 from felixresp.tasks.errors import ChildFailed, JobFailed, Suspended
 from felixresp.tasks.message import Message
-from felixresp.tasks.queues import GROUP
 from felixresp.tasks.steps.memory import Memory
 from felixresp.worker.client import is_full
 from felixresp.worker.failures import warn

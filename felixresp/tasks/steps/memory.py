@@ -21,9 +21,9 @@ from felixresp.client.round_trips import (
     run_trips,
 )
 from felixresp.client.step_format import KEEP_MS, keep, steps_key
+from felixresp.job_format import GROUP
 from felixresp.tasks.connection import ConnectionPool, is_outage
 from felixresp.tasks.errors import StepError, Suspended
-from felixresp.tasks.queues import GROUP
 from felixresp.worker.client import is_full, is_syntax_error
 from felixresp.worker.consumer import nack_command
 from felixresp.worker.failures import warn

@@ -19,6 +19,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
+from felixresp.job_format import GROUP
 from felixresp.system.memory import resident_bytes
 from felixresp.system.parent import end_with_parent
 from felixresp.tasks import hooks
@@ -26,7 +27,6 @@ from felixresp.tasks.app import App
 from felixresp.tasks.django.plain import prepare_worker
 from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.outbox.running import relaying
-from felixresp.tasks.queues import GROUP
 from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.options import Options, log, set_up_logging
 from felixresp.tasks.worker.timeouts import CLEANUP_S, Watchdog

@@ -13,8 +13,8 @@ from typing import Any
 from felixresp.client.round_trips import Command, fields_of
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report
+from felixresp.job_format import GROUP
 from felixresp.tasks.execution import release_cancelled
-from felixresp.tasks.queues import GROUP
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop

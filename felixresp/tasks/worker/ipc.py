@@ -8,8 +8,8 @@ from struct import Struct
 from typing import NamedTuple
 
 from felixresp.client import waking
-from felixresp.client.job_format import job_id_of
 from felixresp.client.round_trips import Command, fields_of
+from felixresp.job_format import job_id_of
 from felixresp.tasks.outbox.running import RelayReport
 from felixresp.tasks.queues import Queue
 from felixresp.worker.consumer import Entry, receipt_of

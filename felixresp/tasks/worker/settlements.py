@@ -13,9 +13,9 @@ from typing import Any
 from redis import exceptions
 
 from felixresp.client.round_trips import Command
+from felixresp.job_format import GROUP
 from felixresp.tasks.errors import SerializationError
 from felixresp.tasks.job import JobStatus
-from felixresp.tasks.queues import GROUP
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import Client, RedisError, ResponseError, Stopped

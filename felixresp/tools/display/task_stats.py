@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from felixresp.client.job_format import GROUP
+from felixresp.job_format import GROUP
 from felixresp.tools.display.escaping import printable, reason_line
 from felixresp.tools.display.formatting import age, counted, number, timestamp
 from felixresp.tools.queries.reports.task_stats import TaskRow, Tasks

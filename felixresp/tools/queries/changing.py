@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from felixresp.client.cancelling import UNFINISHED, Place
-from felixresp.client.job_format import GROUP
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -11,6 +10,7 @@ from felixresp.client.round_trips import (
     fields_of,
     raise_first_error,
 )
+from felixresp.job_format import GROUP
 from felixresp.tools.queries.ending import Ended, Ending
 from felixresp.tools.queries.jobs import Job, first_values
 from felixresp.tools.queries.queues.letter_change import redrive

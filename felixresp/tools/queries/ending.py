@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 
 from felixresp.client.cancelling import Deleted, Failures, Place, end_cancelled
 from felixresp.client.errors import ReplyError
-from felixresp.client.job_format import GROUP, RESULT_TTL_S, job_id_of, store_failure
 from felixresp.client.round_trips import RoundTrips, fields_of
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report, send_reports
+from felixresp.job_format import GROUP, RESULT_TTL_S, job_id_of, store_failure
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 _NO_ROOM = "the server is near maxmemory or out of disk space"

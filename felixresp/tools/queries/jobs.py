@@ -7,8 +7,8 @@ import random
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from felixresp.client.job_format import job_id_at, job_id_of
 from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition_keys
+from felixresp.job_format import job_id_at, job_id_of
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 
+from felixresp import job_format
 from felixresp.client.cancelling import Place
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
@@ -24,7 +25,7 @@ from felixresp.client.step_format import (
 from felixresp.tools.queries.jobs import Fields, Job, task_job_id
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
-GROUP = b"workers"  # Of every queue of tasks.
+GROUP = job_format.GROUP.encode()
 STEPS_MAX, CHILDREN_MAX = 100, 50
 _SCANS_MAX = 20  # Calls of one scan.
 _BATCHES_MAX = 2000  # Only the children in these are shown.

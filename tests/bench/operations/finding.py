@@ -13,8 +13,8 @@ from pathlib import Path
 from uuid import uuid4
 
 from felixresp import build_info
-from felixresp.client.job_format import job_id_at, result_key
 from felixresp.clock import SystemClock
+from felixresp.job_format import job_id_at, result_key
 from tests.bench.harness.process import wait_until_quiet
 from tests.bench.harness.waits import longest_wait_ms
 from tests.support.server_process import ServerProcess

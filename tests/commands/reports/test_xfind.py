@@ -2,8 +2,8 @@
 
 import pytest
 
-from felixresp.client.job_format import job_id_at, result_key
 from felixresp.commands.reports import xfind
+from felixresp.job_format import job_id_at, result_key
 from tests.support.replies import as_dict
 
 

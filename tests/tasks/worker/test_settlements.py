@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from felixresp.client.job_format import store_success
+from felixresp.job_format import store_success
 from felixresp.tasks import JobFailed
 from felixresp.tasks.worker.claims import Claims
 from felixresp.tasks.worker.ipc import Assignment

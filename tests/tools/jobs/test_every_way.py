@@ -6,9 +6,9 @@ from urllib.parse import urlencode
 
 import pytest
 
-from felixresp.client.job_format import result_key
 from felixresp.client.round_trips import fields_of
 from felixresp.client.step_format import Parent, join_key, steps_key
+from felixresp.job_format import result_key
 from felixresp.tasks import App
 from tests.tools.jobs.conftest import HOUR_MS
 from tests.tools.jobs.failures import create

@@ -5,7 +5,7 @@ from uuid import uuid4
 
 import pytest
 
-from felixresp.client.job_format import job_id_at, result_key
+from felixresp.job_format import job_id_at, result_key
 from felixresp.tools.web.pages import search
 
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from felixresp.client.job_format import result_key
+from felixresp.job_format import result_key
 from felixresp.tasks import App
 from felixresp.tools.web.pages import workers
 from tests.tools.jobs.joins import JOB_ID, suspended_parent

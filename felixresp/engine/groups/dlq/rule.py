@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from felixresp.config import Settings
+from felixresp.job_format import GROUP
 
 RULE: Final = "dead-letters-full"
 BLOCK: Final = "block"
@@ -17,7 +18,11 @@ DISCARD_OLD: Final = "discard-old"
 
 # By the group's name: settings that felixresp.tasks and its broker for taskiq store.
 _TASK_QUEUES: Final = {
-    b"workers": {"key-field": "key", "priority-field": "priority", "max-attempts": "0"},
+    GROUP.encode(): {
+        "key-field": "key",
+        "priority-field": "priority",
+        "max-attempts": "0",
+    },
     b"taskiq": {"claims-follow": "connection"},
 }
 

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from felixresp.client.job_format import job_id_of
 from felixresp.client.reply_maps import read_map
+from felixresp.job_format import job_id_of
 from felixresp.tools.queries.connection import Request
 from felixresp.tools.queries.text_replies import as_text
 

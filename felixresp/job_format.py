@@ -1,4 +1,4 @@
-"""The IDs, keys and results of task jobs, for the task API and for the tools.
+"""The IDs, keys and results of task jobs, for the server, the library and the tools.
 
 docs/reference/job-format.md describes them.
 """
@@ -13,9 +13,11 @@ from collections.abc import Mapping
 
 _Command = tuple[str | bytes | int, ...]
 
-GROUP = "workers"  # Of every queue of tasks.
+GROUP = "workers"  # Of every queue of tasks, and of felixresp.celery.
+ID_FIELDS = b"id", b"id_prefix"  # What job_id_of() reads.
 RESULT_TTL_S = 3600  # The default, and where the task's own is not known.
 HASH_TAG = re.compile(r"[^{]*\{[^}]+\}")
+RESULT_KEY = re.compile(HASH_TAG.pattern.encode() + b".*:result:")
 _STATUS = re.compile(r'\{\s*"status":\s*"(\w+)"')
 # Seven days. The odd millisecond marks a stream as a queue of felixresp.celery.
 CELERY_FOLLOW_MAX_MS = 7 * 86_400_000 + 1
