@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from functools import partial
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from felixresp.commands.context import Context
@@ -14,6 +14,7 @@ from felixresp.engine.groups.intervention import RETRYING
 from felixresp.engine.ids import SEQ_MAX, EntryID
 from felixresp.engine.scheduling.cron import JOBS_MAX, Cron
 from felixresp.engine.streams.nodes import decode_fields
+from felixresp.engine.streams.unique import digest_of
 
 DEAD = b"dead"
 _LOAD_WORK, _JOBS_PER_UNIT = 20, 20
@@ -37,7 +38,7 @@ def failed_runs(
             continue
         if not may_see(ctx, b"xjob|get", stream.key, group.name):
             continue
-        last_ids = (yield from _dead_before_start(ctx, cron, group)) | cron.last_ids
+        last_ids = (yield from _runs_before_start(ctx, cron, group)) | cron.last_ids
         if not _load(ctx, group):
             continue
         for name, id_ in last_ids.items():
@@ -51,11 +52,13 @@ def failed_runs(
 
 def _has_failures(group: Group) -> bool:
     if group.evicted_counts is not None:
-        return group.evicted_counts.letters > 0
-    return bool(group.dead_letters.listed or group.delayed)
+        return bool(group.evicted_counts.letters or group.evicted_counts.owed)
+    return bool(group.dead_letters.listed or group.delayed or group.owed)
 
 
 def _awaits_retry(group: Group, id_: EntryID) -> bool:
+    if id_ in group.owed:  # Its backoff is over, but no worker has come.
+        return bool(group.reason(id_)) and not group.ended_suspended(id_)
     return id_ in group.delayed and id_ not in group.suspended
 
 
@@ -67,32 +70,57 @@ def _load(ctx: Context, group: Group) -> bool:
     return ctx.at_once(partial(stream.group, group.name)) is group
 
 
-def _dead_before_start(
+def _runs_before_start(
     ctx: Context, cron: Cron, group: Group
 ) -> Generator[int, None, dict[bytes, EntryID]]:
-    """Find the dead last runs from before a restart, which keeps only their times.
+    """Find unfinished last runs from before a restart, which keeps only their times.
 
-    Such a letter has that time in its ID, and the schedule's fields.
+    Such a job has the schedule's fields, and that time in its ID. The run of a unique
+    schedule may instead have been absorbed by an earlier one, which was still waiting.
     """
+    stream = cron.stream
     unknown: dict[int, dict[tuple[bytes, ...], bytes]] = {}  # Names by time and fields.
+    earlier: dict[int, list[EntryID]] = {}
     for job in list(cron.jobs.values()):
         if job.last_ms and job.name not in cron.last_ids:
             stamp = [job.stamp] if job.stamp else []
             fields = (*decode_fields(job.entry), *stamp)
             unknown.setdefault(job.last_ms, {})[fields] = job.name
+            if stream.unique:
+                digest = digest_of(stream.settings, decode_fields(job.entry))
+                earlier.setdefault(job.last_ms, []).append(stream.unique.get(digest))
             yield 1 + len(job.entry) // UNIT_BYTES
     found: dict[bytes, EntryID] = {}
     for last_ms, names in unknown.items():
         if not _load(ctx, group):
             break
-        letters = group.dead_letters.between(last_ms << 64, last_ms << 64 | SEQ_MAX)
-        for letter in list(islice(letters, JOBS_MAX)):
-            if not exists(ctx, cron.stream):
+        absorbing = [
+            id_
+            for id_ in earlier.get(last_ms, ())
+            if _first_delivery(ctx, group, id_) >= last_ms
+        ]
+        for id_ in absorbing + _unfinished_at(group, last_ms):
+            if not exists(ctx, stream):
                 break
-            if entry := ctx.at_once(partial(cron.stream.entry, letter.id)):
+            if entry := ctx.at_once(partial(stream.entry, id_)):
                 fields = tuple(decode_fields(entry))
                 name = names.get(fields, names.get(fields[:-1]))  # Or less its stamp.
                 if name is not None:
-                    found[name] = letter.id
+                    found[name] = id_
             yield _LOAD_WORK
     return found
+
+
+def _first_delivery(ctx: Context, group: Group, id_: EntryID) -> int:
+    """Return when a dead or pending job was first delivered; 0 for any other."""
+    if letter := group.dead_letters.listed.get(id_):
+        return ctx.on_the_wall(letter.first_delivered_ms)
+    return ctx.on_the_wall(group.tally(id_).first_ms) if id_ in group.pending else 0
+
+
+def _unfinished_at(group: Group, time_ms: int) -> list[EntryID]:
+    """Return the dead and the pending jobs that have this time in their ID."""
+    low, high = time_ms << 64, time_ms << 64 | SEQ_MAX
+    dead = (letter.id for letter in group.dead_letters.between(low, high))
+    pending = takewhile(lambda id_: id_ <= high, group.pending_from(low))
+    return sorted([*islice(dead, JOBS_MAX), *islice(pending, JOBS_MAX)])

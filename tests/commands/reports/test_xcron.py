@@ -110,3 +110,28 @@ def test_a_dead_run_is_found_after_a_restart_and_only_by_who_may_read_it(driver)
     assert overview(driver)[1][1]["last-id"] == id_
     driver.script("ACL SETUSER u on nopass +xcron ~*\nAUTH u pw")
     assert failures(driver) == (0, (None, None), (None, None))
+
+
+@pytest.mark.parametrize("absorbed_runs", [0, 2])
+@pytest.mark.parametrize(
+    ("mode", "delay", "state"),
+    [
+        ("FATAL", "", "dead"),
+        ("FAIL", "DELAY 9000", "retrying"),
+        ("FAIL", "DELAY 0", "retrying"),
+    ],
+)
+def test_a_restart_hides_no_failure(driver, absorbed_runs, mode, delay, state):
+    for _ in range(1 + absorbed_runs):
+        driver.pass_time(HOUR_MS)
+    id_ = times(driver)[1]
+    driver.script(f"XPOLL s g w\nXNACK s g {mode} IDS 1 {id_} {delay} REASON why")
+    last_ids = driver.keyspace.stream(0, b"s").cron.last_ids
+    last_ids.clear()
+
+    assert failures(driver)[1] == (state, "why")
+    driver.now_ms += 1000
+    driver.pass_time(1000)
+    driver.script("XCRON RUN s c")
+    last_ids.clear()
+    assert failures(driver)[1] == (None, None)
