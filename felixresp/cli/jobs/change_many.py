@@ -17,6 +17,7 @@ from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.tools.display import bulk
 from felixresp.tools.display.formatting import number
+from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.bulk.action import STATES_OF, Action
 from felixresp.tools.queries.bulk.survey import SELECTION_MAX, Selection
 from felixresp.tools.queries.connection import Client
@@ -60,9 +61,10 @@ def change_matching(server: Client, queue: QueueGroup, args: Namespace) -> int:
     except ReplyError as error:
         if "dead" not in states or not bulk.is_too_old(error):
             raise
+        listing = hint("dead list", queue.key, queue.group)
         msg = (
-            "nothing was changed: the server is too old to select dead letters here;"
-            " use --state retrying, and 'felixresp dead redrive' for the dead letters"
+            "nothing was changed: the server is too old to select dead letters here."
+            f" Add --state retrying; to redrive the dead letters, begin with: {listing}"
         )
         raise FatalError(msg) from None
     return change_selection(server, queue, selection, args)

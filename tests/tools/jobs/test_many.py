@@ -402,6 +402,8 @@ def test_an_older_server_still_lists_jobs(reader, call, monkeypatch):
     page = retrying(reader)
     assert (page.text.count("send("), "Dead-letter…" in page.text) == (28, False)
     assert "too old" in call("jobs summary shop", status=1)
+    monkeypatch.setattr(survey.Selection, "options", ("UNKNOWN",))
+    assert "list shop workers --url" in call("jobs retry shop --all", status=1)
 
 
 def test_a_call_takes_what_it_can_afford_and_spares_other_groups(redis):

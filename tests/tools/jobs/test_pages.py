@@ -152,3 +152,9 @@ def test_a_dead_letter_of_another_group_is_no_failure_of_the_task(reader, redis,
 
     assert "was dead-lettered" in reader.send(question.forms["do"]).text
     assert not redis.keys("*:result:*")
+
+
+def test_a_job_too_large_for_the_form_gets_a_command_for_this_server(reader, server):
+    form = reader.get("/enqueue?key=mail").forms["enqueue"]
+    page = reader.send(form, ("fields", "a=b\n" * 51))
+    assert f"felixresp jobs enqueue mail --url {server.url}" in page.text

@@ -8,6 +8,7 @@ from secrets import token_urlsafe
 
 from felixresp.client.errors import ReplyError
 from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.hints import hint, hints_for
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.jobs import new_fields, stream_for
 from felixresp.tools.web.backend import Unreachable
@@ -38,7 +39,9 @@ async def enqueue(visit: Visit) -> Page | Redirect:
     task, args, kwargs, lines = (text.encode() for text in typed.values())
     pairs = [line for line in lines.splitlines() if line]
     if len(task + args + kwargs + lines) > _BYTES_MAX or len(pairs) > _FIELDS_MAX:
-        return _form(queue, typed, "the job is too large: use felixresp jobs enqueue")
+        with hints_for(visit.session.server.url):
+            command = hint("jobs enqueue", queue.key)
+        return _form(queue, typed, f"the job is too large: use {command} instead")
     try:
         fields = new_fields(task, args, kwargs, pairs, queue.now)
         key = stream_for(queue.key, queue.keys, fields)
