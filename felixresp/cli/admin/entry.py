@@ -31,7 +31,7 @@ from felixresp.tools.display.steps import unreadable
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.connection import Client, checked
 from felixresp.tools.queries.details import Description, EntryStory, Letter, Scheduled
-from felixresp.tools.queries.finding import find_by_own_id, is_entry_id
+from felixresp.tools.queries.finding import find_by_own_id, is_entry_id, jobs_at
 from felixresp.tools.queries.overview import Overview, Stream, exactly, read_overview
 from felixresp.tools.queries.queues import ask_each, read_rows
 from felixresp.tools.queries.queues.lookup import QueueGroup
@@ -44,7 +44,6 @@ examples:
   felixresp dead show mail senders 1797906491730-0 --json
 """
 _INDENT = "  "
-_KEPT = "scheduled", "dead"  # States that a job can have without an entry.
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +87,8 @@ def show_entry(server: Client, args: Namespace) -> int:
     _print(entry, f"{printable(key)} {printable(group)}", as_json=args.json)
     if entry.story.state == "dead" and not args.json:
         print(f"\nRedrive it: {hint('dead redrive', key, group, id_)}")
+    if entry.story.cancel and not args.json:
+        print(f"\nEnd its code: {hint('jobs cancel', key, group, id_, kill=True)}")
     return 0
 
 
@@ -99,13 +100,18 @@ def _stream_of(server: Client, queue: QueueGroup, id_: bytes, *, dead: bool) -> 
         return keys[0]
     replies = server.run(ask_each(keys, lambda key: ("XEXPLAIN", key, group, id_)))
     stories = {key: read_map(EntryStory, reply) for key, reply in replies.items()}
-    found = [key for key in keys if stories[key].present or stories[key].state in _KEPT]
+    found = [key for key in keys if _exists(stories[key])]
     found = [key for key in found if stories[key].state != "finished"] or found
     found = [key for key in found if dead and stories[key].state == "dead"] or found
     if not found:
         msg = f"no partition of {printable(name)} has a job {printable(id_)}"
         raise FatalError(msg)
     return _only_partition(id_, found, name)
+
+
+def _exists(story: EntryStory) -> bool:
+    """Whether there is such a job, which in some states has no entry."""
+    return bool(story.present or story.cancel) or story.state in ("scheduled", "dead")
 
 
 def _only_partition(id_: bytes, keys: Sequence[bytes], name: bytes) -> bytes:
@@ -144,8 +150,10 @@ def show_ticket(server: Client, queue: Stream, args: Namespace, now: int) -> int
 
 
 def _print(entry: Entry, target: str, *, as_json: bool) -> None:
-    for line in [json_line(entry)] if as_json else _lines(Terminal(), entry, target):
-        print(line)
+    if as_json:
+        print(json_line(entry, cancelling=entry.story.cancel is not None))
+    else:
+        print(*_lines(Terminal(), entry, target), sep="\n")
 
 
 def _scheduled(server: Client, key: bytes, id_: bytes) -> Scheduled | None:
@@ -176,6 +184,10 @@ def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
         with suppress(ReplyError):  # The user may not list the schedule.
             job = _scheduled(server, key, story.id)
             fields = job.fields if job else None
+    if story.cancel:
+        with suppress(ReplyError):
+            jobs = server.run(jobs_at([key], group, story.id))
+            fields = jobs[0].fields if jobs else None
     description = read_map(Description, described)
     return Entry(
         story,

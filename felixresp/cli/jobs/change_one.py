@@ -7,18 +7,17 @@ from argparse import Namespace
 
 from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.jobs.change_many import change_selection
+from felixresp.cli.jobs.killing import wait_for_kill
 from felixresp.cli.jobs.listing import job_table
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
-from felixresp.clock import SystemClock
 from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import (
     CHANGES,
-    KILL_DELAY,
     NOT_ENDED,
     effect,
-    not_killed,
 )
 from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.changing import APPLIES, JobChange
@@ -26,18 +25,17 @@ from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.queues.lookup import QueueGroup
 
-_KILL_WAIT_MS = 10_000
-_LOOK_S = 0.2
-
 
 def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> int:
     wording = CHANGES[args.change]
     if job.state not in APPLIES[args.change]:
         msg = f"{printable(job.id)} is {job.state}. {wording.refusal}"
+        names = job.key, queue.group, job.id
         if job.state == "dead":
-            msg += " For a dead letter, use 'jobs retry' or 'dead discard'."
+            msg += f"\nRetry it: {hint('jobs retry', *names)}"
+            msg += f"\nOr discard it: {hint('dead discard', *names)}"
         if job.state == "cancelling":
-            msg += " To end its code, use 'jobs cancel --kill'."
+            msg += f"\nEnd its code: {hint('jobs cancel', *names, kill=True)}"
         raise FatalError(msg)
     if job.state == "dead" and not job.fields:
         msg = f"{printable(job.id)} cannot be retried: its entry was deleted"
@@ -64,19 +62,4 @@ def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> 
         print(json_line({"id": change.id}))
     else:
         print(f"{printable(change.id)} {wording.done}.")
-    return _wait_for_kill(server, change) if args.change == "kill" else 0
-
-
-def _wait_for_kill(server: Client, change: JobChange) -> int:
-    """Wait until the killed code has ended, or say why not. Return the exit status."""
-    for error in set(change.kill_refusals):
-        print(not_killed(error and printable(error.encode())), file=sys.stderr)
-    clock = SystemClock()
-    deadline_ms = clock.now_ms() + _KILL_WAIT_MS
-    while server.run(change.still_running()):
-        if clock.now_ms() > deadline_ms:
-            text = f"Its code has not ended yet, or its worker is away. {KILL_DELAY}"
-            print(text, "The request stays in force.", file=sys.stderr)
-            return 1
-        clock.sleep(_LOOK_S)
-    return 1 if change.kill_refusals else 0
+    return wait_for_kill(server, change) if args.change == "kill" else 0

@@ -17,6 +17,7 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.engine.partitions import queue_of
+from felixresp.tools.display.bulk import is_too_old
 from felixresp.tools.display.escaping import printable, reason_line, value_lines
 from felixresp.tools.display.jobs import content, progress
 from felixresp.tools.display.matches import match_of
@@ -27,9 +28,9 @@ from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.steps import read_steps
 
 _LIST = (
-    "List the first running, retrying, suspended, waiting and scheduled jobs of a"
-    " queue, or search them. Scheduled jobs come soonest first, unless they are"
-    " searched."
+    "List the first running, cancelling, retrying, suspended, waiting and scheduled"
+    " jobs of a queue, or search them. Scheduled jobs come soonest first, unless they"
+    " are searched."
 )
 _LIST_EPILOG = """
 examples:
@@ -46,7 +47,6 @@ examples:
   felixresp jobs show mail 01a29bd4c552e0a1b6f3d98c47e25a10 --json
 """
 _COUNT_MAX = 100_000
-_NEWER_STATES = "suspended", "cancelling", "dead"
 _MORE = "There are more: raise --count, or search with --text."
 _MORE_MATCH = "There are more, which a change by this filter takes too: raise --count."
 
@@ -81,9 +81,8 @@ def _list(server: Client, args: Namespace) -> int:
     if filter_ and not args.state:
         lists = [_search(server, queue, filter_, args.count + 1)]
     else:
-        scan = _scan if args.state == "dead" else _scan_if_known
         states = [args.state] if args.state else STATES
-        lists = [scan(server, queue, one, filter_, args.count + 1) for one in states]
+        lists = [_scan(server, queue, one, filter_, args.count + 1) for one in states]
     jobs = [job for some in lists for job in some[: args.count]]
     has_more = any(len(some) > args.count for some in lists)
     more = _MORE_MATCH if filter_ else _MORE
@@ -108,10 +107,16 @@ def _search(
     other jobs do not crowd them out of the list."""
     states = ["retrying", "dead", "suspended"]
     if filter_.pattern != b"":  # Or else every job that has not failed would match.
-        states += "cancelling", *EVERYWHERE
+        states += EVERYWHERE
     found: dict[tuple[bytes, bytes], Job] = {}
     for state in states:
-        for job in _scan_if_known(server, queue, state, filter_, count):
+        try:
+            jobs = _scan(server, queue, state, filter_, count)
+        except ReplyError as error:
+            if state != "dead" or not is_too_old(error):
+                raise
+            continue  # 0.4.0 lists its dead letters only among all jobs.
+        for job in jobs:
             found.setdefault((job.key, job.id), job)
         if len(found) >= count:
             break
@@ -125,18 +130,6 @@ def _scan(
     while not scan.is_done:
         server.run(scan.step())
     return scan.jobs
-
-
-def _scan_if_known(
-    server: Client, queue: QueueGroup, state: str, filter_: Filter, count: int
-) -> list[Job]:
-    """Like _scan(), but find nothing in a state that an older server does not list."""
-    try:
-        return _scan(server, queue, state, filter_, count)
-    except ReplyError as error:
-        if state not in _NEWER_STATES or str(error) != "syntax error":
-            raise
-    return []
 
 
 def _job_json(job: Job, text: bytes) -> str:

@@ -33,6 +33,7 @@ from felixresp.commands.reports.streams import (
 )
 from felixresp.commands.row import Row
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.cancelling import kept_entry
 from felixresp.engine.groups.intervention import scheduled
 from felixresp.engine.ids import MAX_ID, EntryID, InvalidID, format_id, parse_id
 from felixresp.engine.keys.results import CELERY_RESULT
@@ -57,6 +58,7 @@ _ID_BYTES, _RESULT_BYTES, _ROWS, _GROUPS = 1000, 64 * 1024, 50, 10
 _CALL_WORK, _LOAD_WORK, _ROW_WORK = 40_000, 100, 10
 _NODES, _STEP_BYTES = 64, 256 * 1024  # The most that one step reads.
 _NODE_BYTES = 2048  # The cost of visiting a node, or one entry of it.
+_CLAIMS_MAX, _CLAIMS_PER_UNIT = 10_000, 10
 _IN_STREAM = MAX_ID + 1  # Positions below are tickets, and the rest entry IDs.
 _LAST = attrgetter("last")
 _T = TypeVar("_T")
@@ -148,11 +150,25 @@ class _Search:
 
     def _look_up(self, stream: Stream) -> None:
         self._add_result(stream.key, _result_key(stream.key, self._id))
+        self._add_cancelling(stream)
         if self._entry_id is None:
             return
         job = self._loaded(partial(_job_at, stream, self._entry_id))
         if job and (not self._prefix or _own_id(job) == self._id):
             self._add_job(stream, job)
+
+    def _add_cancelling(self, stream: Stream) -> None:
+        """Search the claims for a cancelling job, which has left its stream."""
+        for group in stream.groups.values():
+            if not (group.resident and group.histories):
+                continue
+            claimed = list(islice(group.claimed(), _CLAIMS_MAX))
+            self._work += len(claimed) // _CLAIMS_PER_UNIT
+            for id_ in claimed:
+                job = Job(id_, kept_entry(group, id_) or b"")
+                if job.entry and self._id in (_own_id(job), format_id(id_)):
+                    self._add_job(stream, job)
+                    return
 
     def _read(self, stream: Stream, position: int) -> int | None:
         """Search some nodes; return the next position, or None at the stream's end."""

@@ -42,8 +42,6 @@ _OUTCOMES: Mapping[str, str] = {
     "reclaim": "Reclaimed by the worker",
     "removed": "Worker removed",
     "restart": "Server killed",
-    "cancel": "Cancelled",
-    "kill": "Kill requested",
     "seek": "Group repositioned",
     "copy": "Group copied",
 }
@@ -68,6 +66,8 @@ def entry_state(
         return _TICKET_GONE
     if story.state in ("scheduled", "new", "finished"):
         return _without_history(story, now, blocked_by)
+    if story.cancel:
+        return "Cancelling", _cancelling_text(story.cancel, now)
     if not story.present:
         listed = ", but still in the dead-letter queue" if letter else ""
         return "Deleted", f"The entry is no longer in the stream{listed}."
@@ -132,6 +132,16 @@ def _dead_letter_text(story: EntryStory, letter: Letter | None, now: int) -> str
     else:
         text = f"Attempt {story.attempts}, the last one, ended{when}{reason}."
     return f"{text} It is not delivered again unless it is redriven."
+
+
+def _cancelling_text(cancel: Attempt, now: int) -> str:
+    when = timestamp(cancel.began + cancel.lasted, now)
+    kill = ", and a kill was requested" if cancel.ended == "kill" else ""
+    return (
+        f"The job was cancelled{kill} at {when}, but its code has not ended on"
+        f" {printable(cancel.consumer)}. Until then it keeps its slot and its key."
+        " It is never redelivered."
+    )
 
 
 def _running_text(story: EntryStory, attempts_max: int, now: int) -> str:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from felixresp.client.cancelling import UNFINISHED, Place
+from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -91,10 +94,15 @@ class JobChange:
             else:
                 self.kill_refusals.append(str(reply or ""))
 
-    def still_running(self) -> RoundTrips[int]:
-        """Count the jobs of ``killing`` whose code has not ended yet."""
+    def still_running(self) -> RoundTrips[list[Job]]:
+        """Read the jobs of ``killing`` whose code has not ended yet."""
         reads = (("XJOB", "GET", key, self.group, id_) for key, id_ in self.killing)
-        return sum(row is not None for row in (yield from ask(*reads)))
+        rows = as_bytes((yield from ask(*reads)))
+        return [
+            replace(read_map(Job, row), key=as_bytes(key))
+            for (key, _), row in zip(self.killing, rows, strict=True)
+            if row
+        ]
 
     def _dead_letter(self) -> RoundTrips[None]:
         ((row,),) = yield from ask(self._xjob("DEADLETTER"))

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from felixresp.tools.queries.overview import Group
 
 REASONS_MAX = 1000  # The server's limit: a list this long may be incomplete.
+_CANCELS = "cancel", "kill"
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,8 +182,15 @@ class EntryStory:
 
     @property
     def attempted(self) -> Sequence[Attempt]:
-        """The history without its suspension, which is no attempt."""
-        return [one for one in self.history if one.ended != "suspend"]
+        """The history without its suspension or cancel, which are no attempts."""
+        return [one for one in self.history if one.ended not in ("suspend", *_CANCELS)]
+
+    @property
+    def cancel(self) -> Attempt | None:
+        """The last request to cancel or kill the job, if the job is cancelling."""
+        ends = [one.ended for one in self.history[-2:]]
+        is_cancelling = ends[1:] == ["standing"] and ends[0] in _CANCELS
+        return self.history[-2] if is_cancelling else None
 
 
 @dataclass(frozen=True, slots=True)

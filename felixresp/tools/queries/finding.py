@@ -56,11 +56,7 @@ def find_job(
         for job in (yield from jobs_at(keys, group, cron_run[1])):
             if job.own_id == id_:
                 return job
-    found = yield from _search(keys, group, id_, prefer)
-    if found is None:
-        with suppress(ReplyError):  # A server before 0.5.0 lacks this state.
-            found = yield from _search(keys, group, id_, prefer, ("cancelling",))
-    return found
+    return (yield from _search(keys, group, id_, prefer))
 
 
 def is_entry_id(id_: bytes) -> bool:
@@ -100,14 +96,10 @@ def _letters_without_entry(
 
 
 def _search(
-    keys: Sequence[bytes],
-    group: bytes,
-    own_id: bytes,
-    prefer: Collection[str],
-    states: Sequence[str] = EVERYWHERE,
+    keys: Sequence[bytes], group: bytes, own_id: bytes, prefer: Collection[str]
 ) -> RoundTrips[Job | None]:
     filter_ = Filter(own_id, is_for_fields=True)
-    scan = QueueScan(keys, group, states, filter_, _CANDIDATES)
+    scan = QueueScan(keys, group, EVERYWHERE, filter_, _CANDIDATES)
     best: Job | None = None
     while scan.cursor:
         yield from scan.step()

@@ -10,6 +10,8 @@ from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.jobs import Filter
 from felixresp.tools.queries.text_replies import as_bytes
 
+_NEWER_STATES = "suspended", "cancelling"  # A server that lacks one has no such jobs.
+
 
 def scan_page(
     key: bytes, group: bytes, state: str, cursor: Arg, filter_: Filter, *options: Arg
@@ -23,5 +25,10 @@ def scan_page(
         # 0.4.0 lacks the option, and reads the reasons of retrying and suspended jobs.
         if str(reply) != "syntax error":
             raise reply
-    (reply,) = yield from ask(request)
+    try:
+        (reply,) = yield from ask(request)
+    except ReplyError as error:
+        if state in _NEWER_STATES and str(error) == "syntax error":
+            return b"0", []
+        raise
     return as_bytes(reply[0]), as_bytes(reply[1])

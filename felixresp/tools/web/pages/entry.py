@@ -64,7 +64,7 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
         "attempts_max": attempts_max,
         "rows": _rows(story),
         "reasons": long_reasons(story),
-        **await _fields(visit, target[0], story),
+        **await _fields(visit, *target, story),
     }
     return Page("jobs/entry.html", context, now)
 
@@ -97,7 +97,9 @@ async def _letter(
     return read_map(Letter, rows[0]) if rows else None
 
 
-async def _fields(visit: Visit, key: bytes, story: EntryStory) -> dict[str, object]:
+async def _fields(
+    visit: Visit, key: bytes, group: bytes, story: EntryStory
+) -> dict[str, object]:
     """Fetch the fields and the steps. A user may view a group without permission to
     read its stream."""
     flat: Sequence[bytes]
@@ -106,6 +108,9 @@ async def _fields(visit: Visit, key: bytes, story: EntryStory) -> dict[str, obje
         if story.state == "scheduled":
             found = await visit.ask("XSCHEDULE", "LIST", key, story.id, story.id)
             flat = named(found[0])["fields"] if found else ()
+        elif story.cancel:
+            row = await visit.ask("XJOB", "GET", key, group, story.id)
+            flat = named(row)["fields"] if row else ()
         else:
             found = await visit.ask("XRANGE", key, story.id, story.id)
             flat = found[0][1] if found else ()
@@ -132,6 +137,8 @@ async def _fields(visit: Visit, key: bytes, story: EntryStory) -> dict[str, obje
 
 def _buttons(story: EntryStory, allowed: Sequence[str]) -> Sequence[str]:
     """Return the changes that apply to this job and that the user may make."""
+    if story.cancel:
+        return ["kill"] if "cancel" in allowed else []
     state = story.state
     applies = {
         "redrive": state == "dead" and story.present,

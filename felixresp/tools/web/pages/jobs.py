@@ -25,6 +25,8 @@ ROWS = 50
 SEARCH_S = 2.0  # Then the page shows what it has, and offers to search on.
 COUNT_S = 1.0  # The same for the counts by task and reason.
 _GROUPS_SHOWN = 30
+# The server counts cancelling jobs as running.
+_LISTED = {"": EVERYWHERE, "running": ("cancelling", "running")}
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +118,7 @@ async def jobs(visit: Visit) -> Page | Message:
         state = "" if filter_ else next(busy, "waiting")
     summary = await _summary(visit, queue, state, Filter(filter_.text))
     is_counting = bool(summary and not summary.is_done and visit.text("count"))
-    states = (state,) if state else EVERYWHERE
+    states = _LISTED.get(state, (state,))
     scan = QueueScan(
         queue.keys, queue.group, states, filter_, ROWS, visit.text("cursor")
     )

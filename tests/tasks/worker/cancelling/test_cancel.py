@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 
 import pytest
 
+from felixresp.cli.jobs import command, killing
 from felixresp.tasks import JobStatus
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker.cancelling import endless
@@ -108,3 +110,25 @@ def test_a_parent_goes_on_while_its_child_is_cancelling(worker, client):
 
     assert parent.result(WAIT_S) is True
     assert len(entry_ids("cancelling")) == 1
+
+
+def test_the_command_kills_or_names_the_jobs_that_it_waits_for(
+    worker, server, monkeypatch, capsys
+):
+    def cancel_and_kill(job, wait_s):
+        monkeypatch.setattr(killing, "WAIT_MS", wait_s * 1000)
+        return command.run(["cancel", "default", job.id, "--kill", "--yes", server.url])
+
+    alone = endless.isolated.enqueue("a")
+    first, second = map(endless.shared.enqueue, "bc")
+    for name in "abc":
+        worker.pids(name)
+
+    assert cancel_and_kill(alone, WAIT_S) == 0
+    assert endless.is_alone.enqueue("a").result(WAIT_S)
+    assert cancel_and_kill(first, 0) == 1
+    (named,) = re.findall(r"shared\(.(.).\)", capsys.readouterr().err)
+    assert named == "c"
+    assert cancel_and_kill(second, WAIT_S) == 0
+    assert all(endless.is_alone.enqueue(name).result(WAIT_S) for name in "bc")
+    assert set(map(status, (alone, first, second))) == {JobStatus.CANCELLED}
