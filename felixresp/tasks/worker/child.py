@@ -184,7 +184,7 @@ class _Child:
         _announce(job, run)
         if settlement := await self._watchdog.acall(slot, run):
             if run.is_cancelled:  # It keeps its key until all of its code has ended.
-                await self._watchdog.wait_for_threads(run)
+                await self._watchdog.wait_for_offloaded(run)
             self._finish(slot, job, run, settlement)
 
     def _fail(

@@ -9,14 +9,12 @@ from __future__ import annotations
 import asyncio
 import gc
 import math
-import os
 import signal
 import sys
 import threading
 import time
 import types
 from collections.abc import Callable, Coroutine, Generator
-from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context, ContextVar
 from dataclasses import dataclass
@@ -33,10 +31,10 @@ from felixresp.tasks.worker.ipc import (
     Recycle,
     Report,
 )
+from felixresp.tasks.worker.offloaded import Offloaded
 
 CLEANUP_S = 2.0  # For a cancelled task.
 _TICK_S = 0.1
-_STUCK_MAX = 4  # Threads that timed-out jobs have left behind.
 _INTERRUPT = signal.SIGVTALRM  # Applications use SIGALRM and the user signals.
 
 
@@ -54,28 +52,9 @@ class _Timer:
 _own_timer: ContextVar[_Timer] = ContextVar("felixresp.tasks.timer")
 
 
-class _Threads(ThreadPoolExecutor):
-    """The loop's default executor, which serves ``to_thread`` and name lookups. A
-    timeout cannot end a thread, so beyond asyncio's number each job has one to lose."""
-
-    def __init__(self, slots: int) -> None:
-        usual = min(32, (os.cpu_count() or 1) + 4)
-        super().__init__(usual + slots + _STUCK_MAX, "asyncio")
-        self._runs: dict[Future[Any], Run] = {}
-
-    def submit(self, function: Any, /, *args: Any, **kwargs: Any) -> Future[Any]:
-        future = super().submit(function, *args, **kwargs)
-        if timer := _own_timer.get(None):
-            self._runs[future] = timer.run
-            future.add_done_callback(self._runs.pop)
-        return future
-
-    def works_for(self, run: Run) -> bool:
-        return run in self._runs.copy().values()
-
-    def stuck(self) -> int:
-        calls = self._runs.copy().items()
-        return sum(run.is_timed_out and future.running() for future, run in calls)
+def _current_run() -> Run | None:
+    timer = _own_timer.get(None)
+    return timer.run if timer else None
 
 
 class Watchdog:
@@ -94,9 +73,7 @@ class Watchdog:
         self._timers: dict[int, _Timer] = {}
         self._abandoned: list[_Timer] = []  # Collecting a coroutine would resume it.
         self._loop_ran = threading.Event()
-        self._threads = _Threads(len(activity.began))
-        if not getattr(loop, "_default_executor", None):  # A start hook may set one.
-            loop.set_default_executor(self._threads)
+        self._offloaded = Offloaded(loop, len(activity.began), _current_run)
         activity.tick[0] = time.monotonic()
         activity.resident[0] = resident_bytes()[0]
         signal.signal(_INTERRUPT, self._interrupt)
@@ -141,9 +118,9 @@ class Watchdog:
             self._timers.pop(slot, None)
         return None
 
-    async def wait_for_threads(self, run: Run) -> None:
-        """Wait for the threads that an ``async`` job has left running."""
-        while self._threads.works_for(run):
+    async def wait_for_offloaded(self, run: Run) -> None:
+        """Wait for the threads and subprocesses that an ``async`` job has left."""
+        while self._offloaded.is_running(run):
             await asyncio.sleep(_TICK_S)
 
     async def cancel_jobs(self) -> None:
@@ -226,10 +203,12 @@ class Watchdog:
     def _cancel(self, timer: _Timer) -> None:
         if timer.task and timer.alarms == 1:  # Or else it has been interrupted.
             timer.task.cancel()
-            if self._threads.stuck() > _STUCK_MAX:
+            if self._offloaded.has_too_many_stuck():
                 self._report(Recycle("timed-out tasks have left threads running"))
 
     def _abandon(self, timer: _Timer) -> None:
+        if timer.run.is_cancelled and self._offloaded.is_running(timer.run):
+            return  # It keeps its key. The next alarm tries again.
         if self._timers.get(timer.slot) is timer:
             self._abandoned.append(self._timers.pop(timer.slot))
             stack = _awaiting_stack(timer.coroutine)

@@ -349,7 +349,7 @@ def test_a_script_names_its_tasks_as_the_worker_will_and_loads_no_server(tmp_pat
 
     name, *loaded = done.stdout.split()
     assert name == "shop.send"
-    assert set(loaded) == {"tasks", "worker", "client", "system"}
+    assert set(loaded) == {"tasks", "worker", "client", "job_format", "system"}
 
 
 def test_the_manuals_permissions_suffice(app, echo, client, server, worker):

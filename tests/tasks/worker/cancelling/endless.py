@@ -6,7 +6,9 @@ import asyncio
 import ctypes
 import fcntl
 import os
+import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -59,6 +61,33 @@ async def blocking(name: str) -> None:
 @app.task
 async def in_thread(name: str) -> None:
     await asyncio.to_thread(_sleep, name)
+
+
+@app.task
+async def in_own_executor(name: str) -> None:
+    await asyncio.get_running_loop().run_in_executor(ThreadPoolExecutor(), _sleep, name)
+
+
+@app.task
+async def in_subprocess(name: str) -> None:
+    code = f"from {__name__} import _sleep; _sleep({name!r})"
+    await (await asyncio.create_subprocess_exec(sys.executable, "-c", code)).wait()
+
+
+@app.task
+async def stubborn_in_thread(name: str) -> None:
+    try:
+        await asyncio.to_thread(_sleep, name)
+    finally:
+        await asyncio.sleep(1000)
+
+
+@app.task(timeout=3)
+async def times_out_in_thread(name: str) -> None:
+    try:
+        await asyncio.to_thread(sample.wait_for.func, name)
+    finally:
+        await asyncio.to_thread(Path("timed-out").touch)
 
 
 @app.task

@@ -75,18 +75,34 @@ def test_a_kill_ends_the_code_and_spares_the_neighbour(worker, tmp_path):
     assert not (tmp_path / "failed").exists()
 
 
-def test_a_thread_is_killed_when_its_neighbours_have_ended(worker, tmp_path):
+def test_threads_and_subprocesses_are_killed_after_the_neighbours(worker, tmp_path):
     beside = endless.wait_for.enqueue("end")
     worker.pids("end.began")
+    tasks = [endless.shared, endless.in_thread, endless.stubborn_in_thread]
+    tasks += endless.in_own_executor, endless.in_subprocess
 
-    _, successors = kill(worker, [endless.shared, endless.in_thread])
+    _, successors = kill(worker, tasks)
 
     until(lambda: "recycling" in worker.log)
     assert endless.is_alone.enqueue("later").result(WAIT_S)
-    assert len(entry_ids("cancelling")) == 2
+    assert len(entry_ids("cancelling")) == len(tasks)
     (tmp_path / "end").touch()
     assert all(job.result(WAIT_S) for job in successors)
     assert beside.result(WAIT_S) == len(worker.pids("end.began")) == 1
+
+
+def test_a_cancelled_job_that_times_out_keeps_its_key_for_its_thread(worker, tmp_path):
+    job = endless.times_out_in_thread.using(key="k").enqueue("a")
+    successor = endless.is_alone.using(key="k").enqueue("b")
+    worker.pids("a.began")
+
+    assert job.cancel(any_state=True)
+    until((tmp_path / "timed-out").exists)
+
+    assert endless.is_alone.enqueue("later").result(WAIT_S)
+    assert len(entry_ids("cancelling")) == len(entry_ids("waiting")) == 1
+    (tmp_path / "a").touch()
+    assert successor.result(WAIT_S)
 
 
 def test_a_crash_does_not_start_a_cancelled_job_again(worker, tmp_path):
