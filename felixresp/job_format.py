@@ -47,6 +47,11 @@ def result_key(stream: str, job_id: str) -> str:
     return side_key(stream, f"result:{job_id}")
 
 
+def django_record_key(queue: str, job_id: str) -> str:
+    """Return the key of the job's TaskResult. It is the same for all partitions."""
+    return f"{result_key(queue, job_id)}:django"
+
+
 def status_of(record: str) -> str:
     """Return a result's status, without parsing its value. Empty for other text."""
     found = _STATUS.match(record)

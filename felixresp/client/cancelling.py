@@ -6,12 +6,14 @@ permissions differ. All that follows is end_cancelled().
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby, islice
 from operator import itemgetter
 from typing import Any, NamedTuple
 
+from felixresp.client.partitions import queue_of
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -25,6 +27,7 @@ from felixresp.job_format import (
     GROUP,
     RESULT_TTL_S,
     cancelled_record,
+    django_record_key,
     job_id_of,
     result_key,
     status_of,
@@ -110,6 +113,7 @@ def end_cancelled(
             yield from _cancel_children(below, found)
         except Exception as error:  # Each client has its own class of error replies.
             found.fail("steps", count, error)
+    yield from _expire_django_records(stream, jobs, ttl_s)
     return found
 
 
@@ -142,6 +146,19 @@ def _store_results(
     found.note_errors("result", stored + (yield again)[1::2])
 
 
+def _expire_django_records(
+    stream: str, jobs: Sequence[Deleted], ttl_s: float
+) -> RoundTrips[None]:
+    """Let each TaskResult go with its result. After an error it keeps its own TTL."""
+    queue = queue_of(stream)
+    keys = [django_record_key(queue, job.job_id) for job in jobs]
+    if not keys:
+        return
+    (count,) = yield [("EXISTS", *keys)]
+    if isinstance(count, int) and count:
+        yield [("PEXPIRE", key, math.ceil(ttl_s * 1000), "LT") for key in keys]
+
+
 def _is_outdated(result: str, job: Deleted) -> bool:
     if job.state == "running":  # It may have ended since its deletion.
         return result != cancelled_record(job.entry_id)
@@ -172,6 +189,7 @@ def _cancel_children(places: list[Place], found: Cancellation) -> RoundTrips[Non
                 jobs = yield from _delete(stream, batch, RESULT_TTL_S)
                 yield from _store_results(stream, jobs, RESULT_TTL_S, found)
                 below += yield from _take_steps(stream, [job.job_id for job in jobs])
+                yield from _expire_django_records(stream, jobs, RESULT_TTL_S)
                 found.running_children += (
                     (stream, job.entry_id) for job in jobs if job.state == "running"
                 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from binascii import crc32, crc_hqx
 from functools import cache
 from itertools import count
@@ -27,6 +28,11 @@ def partition_for(name: str, partitions: int, key: str) -> str:
     """Return the stream that holds all jobs of ``key``."""
     checksum = crc32(key.encode("utf-8", "surrogateescape"))
     return partition_keys(name, partitions)[checksum % partitions]
+
+
+def queue_of(stream: str) -> str:
+    """Return the name of the queue that has this stream, or this partition."""
+    return re.sub(r":\{\d+\}\Z", "", stream)
 
 
 @cache

@@ -1,6 +1,7 @@
 """One attempt of a job: call its task, and choose the commands that settle it.
 
-The worker and the test helper share every decision. Only steps talk to the server.
+The worker and the test helper share every decision. Only steps, and the check for a
+cancel before hooks, talk to the server.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from contextlib import (
     ExitStack,
     contextmanager,
     nullcontext,
+    suppress,
 )
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -37,7 +39,7 @@ from felixresp.job_format import (
     store_success,
 )
 from felixresp.tasks import hooks
-from felixresp.tasks.connection import in_thread
+from felixresp.tasks.connection import in_thread, until
 from felixresp.tasks.errors import (
     YEAR_S,
     JobCancelled,
@@ -65,6 +67,7 @@ if TYPE_CHECKING:
 _UNKNOWN_MAX_S = 86_400  # How long a job waits for a worker that knows its task.
 _SPARE_S = 30  # For what is not the task's own work, such as hooks after its end.
 _RETRY_MS = 1000
+SHORT_RUN_S = 0.05  # A quicker success is not worth a request to check for a cancel.
 _ANSWER_S = 0.2  # If a step's request takes longer, the task's timeout pauses.
 
 
@@ -141,9 +144,12 @@ def untimed() -> Iterator[None]:
             run.untimed_until = before
 
 
-def is_cancelled() -> bool:
-    """In a plain task: tell whether its job is known to be cancelled."""
+def is_cancelled(*, ask_server: bool) -> bool:
+    """In a plain task: tell whether its job is cancelled."""
     run = _plain_run.get(None)
+    if run and ask_server:
+        with untimed():
+            run.check_for_cancel()
     return run is not None and run.is_cancelled
 
 
@@ -176,7 +182,7 @@ class Run:
         self.is_timed_out = False  # Each says why the task is being cancelled.
         self.is_interrupted = False
         self.is_killed = False
-        self.knows_of_cancel = False  # From the worker's heartbeat.
+        self.knows_of_cancel = False  # From a heartbeat.
         self.inner: asyncio.Task[Any] | None = None  # See ``cancellable``.
         self.untimed_until = 0.0  # By ``time.monotonic``.
         self.before_failure_hooks: Callable[[Run, Settlement], None] | None = None
@@ -206,6 +212,15 @@ class Run:
     def is_cancelled(self) -> bool:
         return self.knows_of_cancel or self.steps.is_cancelled
 
+    def check_for_cancel(self) -> None:
+        """Ask the server, once: the worker's last heartbeat may be a second old."""
+        server, delivery = self._app.server, self.delivery
+        claim = delivery.stream, GROUP, delivery.claim_ms, "IDS", 1, delivery.receipt
+        with suppress(RedisError, OSError), until(server.deadline(0)):
+            (left_ms,) = server.call("XEXTEND", *claim, "HEARTBEAT")
+            if left_ms < 0:
+                self.knows_of_cancel = True
+
     def is_untimed(self, now: float) -> bool:
         asked_at = min(self.steps.asked_at, default=now)
         return now < self.untimed_until or now - asked_at > _ANSWER_S
@@ -218,7 +233,11 @@ class Run:
                 return self._cancelled()
             if isinstance(settlement, Suspended):
                 settlement = self._suspend(settlement)
-            for hook in self._failure_hooks(settlement):
+            if failure_hooks := self._failure_hooks(settlement):
+                self.check_for_cancel()
+                if self.knows_of_cancel:
+                    return self._cancelled()
+            for hook in failure_hooks:
                 with hooks.logged(hook.func):
                     hooks.call(hook, loop)
         return settlement
@@ -234,7 +253,12 @@ class Run:
                     settlement = await in_thread(self._suspend, wait)
                 except asyncio.CancelledError:  # The thread may or may not succeed.
                     settlement = self._run_again(wait)
-            for hook in self._failure_hooks(settlement):
+            if failure_hooks := self._failure_hooks(settlement):
+                with suppress(asyncio.CancelledError):  # The job has ended anyway.
+                    await in_thread(self.check_for_cancel)
+                if self.knows_of_cancel:
+                    return self._cancelled()
+            for hook in failure_hooks:
                 with hooks.logged(hook.func):
                     await hooks.acall(hook)
         return settlement

@@ -8,14 +8,9 @@ from typing import Any
 
 from django.utils import timezone
 
-from felixresp.job_format import result_key
 from felixresp.tasks.django.framework import base
 
 _TIMES = "enqueued_at", "started_at", "last_attempted_at", "finished_at"
-
-
-def record_key(queue: str, job_id: str) -> str:
-    return f"{result_key(queue, job_id)}:django"
 
 
 def job_options(task: Any) -> dict[str, str]:

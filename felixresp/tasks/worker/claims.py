@@ -14,7 +14,7 @@ from felixresp.client.round_trips import Command, fields_of
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report
 from felixresp.job_format import GROUP
-from felixresp.tasks.execution import release_cancelled
+from felixresp.tasks.execution import SHORT_RUN_S, release_cancelled
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
@@ -36,7 +36,6 @@ from felixresp.worker.failures import Failure
 _RETRY_S = 1.0
 HEARTBEAT_S = 1.0  # The server writes only for about every ninth.
 _POLL_OPTIONS = "EXPIRED", "CANCELLABLE"  # Since 0.4.0, and since 0.5.0.
-_SHORT_S = 0.05  # A shorter child is not worth a request to ask if it was cancelled.
 
 
 class Claims:
@@ -124,7 +123,7 @@ class Claims:
     ) -> None:
         claim = self._held[job.id]
         claim.commands = commands
-        if report and time.monotonic() - job.since > _SHORT_S:
+        if report and time.monotonic() - job.since > SHORT_RUN_S:
             self._tasks.create_task(self._settle_child(claim, report))
         else:
             self._send_outcome(claim, report)

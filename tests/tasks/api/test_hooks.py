@@ -131,3 +131,20 @@ def test_a_crash_is_sent_at_once_and_has_no_foreign_breadcrumbs(
     event, flushed = events
     assert (event["tags"]["task"], flushed) == ("charge", "flushed")
     assert "of another job" not in str(event["breadcrumbs"])
+
+
+@pytest.mark.parametrize("function", [plain, awaited])
+def test_a_job_that_fails_just_after_its_cancel_runs_no_hook(app, client, function):
+    failures = []
+    app.on_failure(lambda *details: failures.append(details))
+    app.task(name="charge", result_ttl=60)(function).enqueue()
+    (entry,) = app.server.call("XPOLL", "default", "workers", "w", "CANCELLABLE")
+    run = Run(app, Delivery.read("default", "default", entry), Event(), WorkerLost())
+    app.server.call("XDELEX", "default", "DELREF", "IDS", 1, entry[0])
+
+    settlement = asyncio.run(run.acall()) if run.is_async else run.call()
+    app.server.send(settlement.commands)
+
+    assert (settlement.outcome, failures) == ("cancelled", [])
+    (result,) = client.keys("*:result:*")
+    assert 0 < client.ttl(result) <= 60

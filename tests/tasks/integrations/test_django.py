@@ -181,6 +181,25 @@ def test_a_job_that_was_killed_at_its_timeout_has_failed(app, client, sent):
     assert sent[1:] == [("task_finished", "FAILED")]
 
 
+def test_the_record_of_a_cancelled_job_expires_with_its_result(app, client):  # noqa: ARG001
+    assert add.get_job(add.enqueue(1).id).cancel(any_state=True)
+
+    (key,) = client.keys("*:django")
+    assert 0 < client.ttl(key) <= 3600
+
+
+def test_a_job_that_ends_just_after_its_cancel_has_not_finished(app, sent, monkeypatch):
+    monkeypatch.setattr("felixresp.tasks.django.app.SHORT_RUN_S", -1)
+    result = add.enqueue(1)
+    (entry,) = app.server.call("XPOLL", "default", "workers", "w", "CANCELLABLE")
+    assert add.get_job(result.id).cancel(any_state=True)
+
+    run = Run(app, Delivery.read("default", "default", entry), Event())
+
+    assert run.call().outcome == "cancelled"
+    assert [name for name, _ in sent] == ["task_enqueued", "task_started"]
+
+
 def test_an_async_task_is_cancelled_at_its_timeout(app):
     result = hang.enqueue()
     (entry,) = app.server.call("XPOLL", "default", "workers", "w")
@@ -211,7 +230,8 @@ def test_an_outage_costs_a_job_no_attempt_and_no_time(app, monkeypatch):
     monkeypatch.setattr(app.server, "call", answer_only_the_third)
 
     assert run.call().outcome == "done"
-    assert spared == [True] * 5
+    assert len(spared) >= 5  # A slow run also checks for a cancel.
+    assert all(spared)
     assert run.untimed_until == 0
 
 

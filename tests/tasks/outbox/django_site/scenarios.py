@@ -13,8 +13,8 @@ from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
 from django.utils import timezone
 
+from felixresp.job_format import django_record_key
 from felixresp.tasks import App, current_job
-from felixresp.tasks.django import records
 from felixresp.tasks.django.backend import FelixrespBackend
 from felixresp.tasks.django.framework import exceptions, signals, tasks
 from felixresp.tasks.outbox.relay import move_once
@@ -49,7 +49,7 @@ class InTheTestsTransaction(TestCase):
 
         assert [one["task_result"] for one in seen] == [result]
         assert add.get_result(result.id) == result
-        assert not app.server.call("EXISTS", records.record_key("default", result.id))
+        assert not app.server.call("EXISTS", django_record_key("default", result.id))
         move_once(app)
         assert add.get_result(result.id) == result
         ((_, fields),) = app.server.call("XREVRANGE", "default", "+", "-", "COUNT", 1)
@@ -62,7 +62,7 @@ class InTheTestsTransaction(TestCase):
         first, absorbed = once.enqueue(1, 2), once.enqueue(3, 4)
         move_once(app)
 
-        key = records.record_key("default", first.id)
+        key = django_record_key("default", first.id)
         assert app.server.call("TTL", key) > timedelta(days=100).total_seconds()
         for job_id in absorbed.id, "\0":
             with pytest.raises(exceptions.TaskResultDoesNotExist):
