@@ -58,7 +58,7 @@ def _has_failures(group: Group) -> bool:
 
 def _awaits_retry(group: Group, id_: EntryID) -> bool:
     if id_ in group.owed:  # Its backoff is over, but no worker has come.
-        return bool(group.reason(id_)) and not group.ended_suspended(id_)
+        return group.tally(id_).attempts > 0 and not group.ended_suspended(id_)
     return id_ in group.delayed and id_ not in group.suspended
 
 

@@ -95,6 +95,9 @@ def test_a_failure_is_shown_until_the_next_run(driver):
     driver.script(f"XJOB RUN s g {id_}\nXPOLL s g w")
     driver.script(f"XNACK s g FATAL IDS 1 {id_} REASON gone")
     assert failures(driver) == (1, ("dead", "gone"))
+    driver.script(f"XDLQ REDRIVE s g {id_}")
+    assert failures(driver) == (0, (None, None))
+    driver.script(f"XPOLL s g w\nXNACK s g FATAL IDS 1 {id_} REASON gone")
     driver.pass_time(HOUR_MS)
     assert failures(driver) == (0, (None, None))
 
