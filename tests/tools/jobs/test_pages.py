@@ -158,3 +158,9 @@ def test_a_job_too_large_for_the_form_gets_a_command_for_this_server(reader, ser
     form = reader.get("/enqueue?key=mail").forms["enqueue"]
     page = reader.send(form, ("fields", "a=b\n" * 51))
     assert f"felixresp jobs enqueue mail --url {server.url}" in page.text
+
+
+def test_the_front_page_links_to_suspended_jobs(reader, redis, mail):
+    nack = f"XNACK mail workers SILENT IDS 1 {mail['running']} DELAY 3600000 SUSPEND"
+    redis.execute_command(nack)
+    assert "<b>running" in reader.get(reader.get("/").links["1 suspended job"]).text
