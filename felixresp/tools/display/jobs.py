@@ -96,6 +96,11 @@ def not_killed(error: str) -> str:
 
 
 def effect(change: str, job: Job) -> str:
+    if change == "kill" and job.state == "cancelling":
+        return (
+            "The job is cancelled already. Its worker ends its code, as at a timeout,"
+            f" but not that of its children. {KILL_DELAY}"
+        )
     if change == "kill":
         return (
             "The job and the children that it waits for are cancelled, and their"

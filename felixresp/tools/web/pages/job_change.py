@@ -52,7 +52,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
         ],
         "button": f"{CHANGES[do].verb} the job{now}",
         "is_destructive": do != "run",
-        "state": job.state,
+        "state": "running" if job.state == "cancelling" else job.state,  # Its tab.
         "kill_id": job.id if (do, job.state) == ("cancel", "running") else None,
     }
     return Page("jobs/question.html", context, queue.now)
