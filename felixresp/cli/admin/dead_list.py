@@ -24,6 +24,7 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.errors import ReplyError
+from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted, number
 from felixresp.tools.display.hints import hint
@@ -33,6 +34,7 @@ from felixresp.tools.queries.overview import Overview, read_overview
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.queries.queues.groups import as_description, describe_each
 from felixresp.tools.queries.queues.letters import reads_entries
+from felixresp.tools.queries.reports.databases import other_databases
 
 _DESCRIPTION = "List a group's dead letters, newest first, with their failure reasons."
 _EPILOG = """
@@ -88,9 +90,10 @@ def _lines(server: Client, args: Namespace) -> Iterable[str]:
         options = "STATE", "dead", "SORT", "dead-letters", "COUNT", _GROUPS_MAX
         if args.json:  # Its released lines are those of streams.
             overview = read_overview(server.ask("XOVERVIEW", *options))
-        else:
-            overview = server.run(ask_queues(*options))
-        return _groups(terminal, overview, as_json=args.json)
+            return _groups(terminal, overview, as_json=True)
+        lines = _groups(terminal, server.run(ask_queues(*options)), as_json=False)
+        others = [one for one in server.run(other_databases()) if one.dead_letters]
+        return chain(lines, database_lines(others, "dead list"))
     queue = named_queue(server, args, or_own_stream=True)
     selection, count = search(server, queue, args), ALL if args.all else args.count
     if args.json:

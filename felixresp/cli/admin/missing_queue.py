@@ -10,6 +10,7 @@ from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.overview import exactly
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.queries.reports.databases import databases_with
+from felixresp.tools.queries.reports.search import looks_like_job_id
 
 
 def elsewhere(server: Client, command: str, queue: bytes | None) -> list[str]:
@@ -24,6 +25,9 @@ def no_queue(server: Client, name: bytes, noun: str = "queue") -> FatalError:
     if lines := elsewhere(server, "queues", name):
         text = "\n".join([f"{text} in database {server.url.database}", *lines])
         return FatalError(text)
+    if looks_like_job_id(name):  # A worker's log has the ID without its queue.
+        text += "; a job's ID goes after its queue"
+        return FatalError(f"{text}: see {hint('find', name)}")
     return FatalError(f"{text}: see {hint('queues')}")
 
 

@@ -6,7 +6,7 @@ import os
 from argparse import ArgumentParser, Namespace
 from dataclasses import replace
 
-from felixresp.cli.admin.missing_queue import no_queue
+from felixresp.cli.admin.missing_queue import no_queue, require_stream
 from felixresp.cli.failures import warn
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.tools.display.escaping import printable
@@ -37,7 +37,12 @@ def existing_queue(
     """Return the queue with any of its groups, or raise FatalError. With
     ``or_own_stream``, do without the partitions if the server does not list them."""
     key, tolerated = os.fsencode(name), (ReplyError,) if or_own_stream else ()
-    queue = server.run(find_group(key, None, tolerated))
+    try:
+        queue = server.run(find_group(key, None, tolerated))
+    except ReplyError as error:
+        if str(error).startswith("WRONGTYPE"):
+            require_stream(server, key, "this command cannot work on it")
+        raise
     if queue is None:
         raise no_queue(server, key, "stream")
     if queue.overview_error and b"{" not in key:

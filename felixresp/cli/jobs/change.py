@@ -7,7 +7,7 @@ from argparse import Namespace
 
 from felixresp.cli.admin.confirmation import add_yes
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.admin.queue_argument import add_queue, named_queue
+from felixresp.cli.admin.queue_argument import add_queue, existing_queue, named_queue
 from felixresp.cli.jobs.change_many import add_selection, change_matching
 from felixresp.cli.jobs.change_one import change_one
 from felixresp.cli.jobs.filters import (
@@ -19,6 +19,7 @@ from felixresp.cli.jobs.lookup import named_job
 from felixresp.client.errors import FatalError
 from felixresp.tools.queries.bulk.action import STATES_OF
 from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.finding import find_job
 
 _SUMMARIES = {
     "run": "run scheduled, retrying or suspended jobs now",
@@ -26,6 +27,7 @@ _SUMMARIES = {
     "cancel": "delete unfinished jobs; --kill also ends their code",
     "dead-letter": "move retrying or scheduled jobs to the dead-letter queue",
 }
+_ONE_WAY = "name one job, or else select jobs: by --task, --pattern, --text or --all"
 _EPILOG = """
 examples:
   felixresp jobs {0} mail 1797906491730-0
@@ -68,13 +70,20 @@ def _run(server: Client, args: Namespace) -> int:
     if args.id is None and not is_many:  # The group was left out.
         args.group, args.id = None, args.group
     if is_many == (args.id is not None) or (args.limit is not None and not is_many):
-        msg = "name one job, or else select jobs: by --task, --pattern, --text or --all"
-        raise FatalError(msg)
+        existing_queue(server, args.key)  # Its error helps if only an ID was given.
+        raise FatalError(_ONE_WAY)
     if is_many and args.change == "kill":
         msg = "--kill takes one job's ID: filters never select running jobs"
         raise FatalError(msg)
     queue = named_queue(server, args)
     if is_many:
+        # Without groups any word passes for the group, but a job's ID must not.
+        word = b"" if queue.group_names else queue.group
+        if server.run(find_job(queue.keys, b"", word)):
+            raise FatalError(_ONE_WAY)
         return change_matching(server, queue, args)
     job = named_job(server, queue, os.fsencode(args.id))
+    if args.state not in (None, job.state):
+        msg = f"nothing was changed: the job is {job.state}, not {args.state}"
+        raise FatalError(msg)
     return change_one(server, queue, job, args)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import signal
+import sys
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.admin.queue_argument import queue_name
+from felixresp.cli.failures import warn
 from felixresp.cli.jobs.filters import add_filters, read_filter
 from felixresp.cli.jobs.listing import job_table
 from felixresp.cli.jobs.summary import complete
@@ -67,7 +69,28 @@ def change_matching(server: Client, queue: QueueGroup, args: Namespace) -> int:
             f" Add --state retrying; to redrive the dead letters, begin with: {listing}"
         )
         raise FatalError(msg) from None
-    return change_selection(server, queue, selection, args)
+    status = change_selection(server, queue, selection, args)
+    if args.change == "cancel" and selection.count and not (status or args.json):
+        _warn_of_waiting(server, queue, selection)
+    return status
+
+
+def _warn_of_waiting(server: Client, queue: QueueGroup, cancelled: Selection) -> None:
+    """Warn if waiting jobs match too. In a paused or busy queue, most of the retrying
+    and suspended jobs soon wait for a worker, and so escape a cancel."""
+    (state,) = cancelled.states
+    if state not in ("retrying", "suspended"):
+        return
+    waiting = Selection(queue.keys, queue.group, ["waiting"], cancelled.filter)
+    waiting.limit = 1
+    with suppress(FatalError, ReplyError):  # The change itself has succeeded.
+        complete(server, waiting)
+    if waiting.count:
+        sys.stdout.flush()
+        warn(
+            f"waiting jobs match too, and are left to run; a {state} job is waiting"
+            " once it is due. Look at them with --state waiting --dry-run"
+        )
 
 
 def change_selection(

@@ -79,6 +79,8 @@ def scope(selection: Selection) -> str:
         f"Jobs that are not {states(selection)}, match only later, or are running when"
         " it is their turn."
     )
+    if {"retrying", "suspended"}.intersection(selection.states):
+        text += " A job that is already due counts as waiting."
     if selection.count >= SELECTION_MAX:
         return f"{text} More may match: one action takes {number(SELECTION_MAX)}."
     return text

@@ -169,3 +169,36 @@ def test_retry_takes_dead_letters_too_and_run_does_not(redis, call):
 def test_a_change_refuses_an_empty_url(call, line):
     # Without the check, FELIXRESP_URL would lead to this test's server.
     assert "--url is empty" in call(line, "--yes", "--url", "", status=1)
+
+
+def test_an_id_never_takes_more_than_its_other_words_say(call, redis, mail):
+    line = "jobs cancel mail own-running --state waiting --yes"
+    assert "is running, not waiting" in call(line, status=1)
+    assert redis.xrange("mail", mail["running"], mail["running"])
+
+    first, _ = (redis.xadd("unread", {"task": "send"}) for _ in range(2))
+    flags = "--state waiting --task send --yes"
+    assert "name one job" in call(f"jobs cancel unread {first} {flags}", status=1)
+    assert "2 jobs cancelled" in call(f"jobs cancel unread workers {flags}")
+
+
+@pytest.mark.parametrize(("text", "warns"), [("own-", True), ("own-retrying", False)])
+@pytest.mark.usefixtures("mail")
+def test_a_cancel_warns_of_the_waiting_jobs_that_it_leaves(call, text, warns):
+    printed = call(f"jobs cancel mail --text {text} --yes")
+    assert printed.startswith("1 job cancelled.")
+    assert ("waiting jobs match too" in printed) == warns
+
+
+@pytest.mark.parametrize("command", ["jobs retry", "dead redrive"])
+def test_a_list_or_an_id_in_place_of_a_stream_gets_the_next_step(call, redis, command):
+    id_ = "01a29bd4c552e0a1b6f3d98c47e25a10"
+    assert f"see felixresp find {id_}" in call(command, id_, status=1)
+    redis.lpush("celery", "{}")
+    assert "celery is a list" in call(command, "celery", "--all", status=1)
+
+
+def test_dead_list_names_a_database_with_dead_letters(call, redis, mail, server):
+    redis.execute_command("XJOB DEADLETTER mail workers", mail["retrying"])
+    printed = call(f"dead list {server.url}/3")
+    assert printed.endswith(f": felixresp dead list --url {server.url}\n")

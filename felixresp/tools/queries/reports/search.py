@@ -61,6 +61,10 @@ class _Reply:
     results: Sequence[Result] = ()
 
 
+def looks_like_job_id(word: bytes) -> bool:
+    return bool(_RANDOM_ID.fullmatch(word) or _ENTRY_ID.fullmatch(word))
+
+
 class JobSearch:
     """Searches all queues for an ID. Run ``step()`` until ``is_done``."""
 
