@@ -70,7 +70,7 @@ def change_matching(server: Client, queue: QueueGroup, args: Namespace) -> int:
         )
         raise FatalError(msg) from None
     status = change_selection(server, queue, selection, args)
-    if args.change == "cancel" and selection.count and not (status or args.json):
+    if args.change == "cancel" and not (status or args.json):
         _warn_of_waiting(server, queue, selection)
     return status
 
@@ -88,7 +88,7 @@ def _warn_of_waiting(server: Client, queue: QueueGroup, cancelled: Selection) ->
     if waiting.count:
         sys.stdout.flush()
         warn(
-            f"waiting jobs match too, and are left to run; a {state} job is waiting"
+            f"waiting jobs match, and are left to run; a {state} job is waiting"
             " once it is due. Look at them with --state waiting --dry-run"
         )
 

@@ -19,6 +19,8 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.engine.partitions import queue_of
 from felixresp.tools.display.bulk import is_too_old
 from felixresp.tools.display.escaping import printable, reason_line, value_lines
+from felixresp.tools.display.formatting import counted
+from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content, progress
 from felixresp.tools.display.matches import match_of
 from felixresp.tools.queries.bulk.listing import QueueScan
@@ -97,7 +99,19 @@ def _list(server: Client, args: Namespace) -> int:
         print(*job_table(Terminal(), jobs, queue.now, filter_.text), sep="\n")
         if has_more:
             print(more)
+    if not (args.json or args.state or filter_):
+        _mention_dead_letters(queue)
     return 0
+
+
+def _mention_dead_letters(queue: QueueGroup) -> None:
+    """Print the number of dead letters, which ``jobs retry --all`` takes too."""
+    for group in queue.queue.groups:
+        if group.name == queue.group and group.dead_letters:
+            letters = counted(group.dead_letters, "dead letter")
+            print(
+                f"The group has {letters}: {hint('dead list', queue.key, group.name)}"
+            )
 
 
 def _search(

@@ -187,7 +187,7 @@ def test_an_id_never_takes_more_than_its_other_words_say(call, redis, mail):
 def test_a_cancel_warns_of_the_waiting_jobs_that_it_leaves(call, text, warns):
     printed = call(f"jobs cancel mail --text {text} --yes")
     assert printed.startswith("1 job cancelled.")
-    assert ("waiting jobs match too" in printed) == warns
+    assert ("waiting jobs match" in printed) == warns
 
 
 @pytest.mark.parametrize("command", ["jobs retry", "dead redrive"])
@@ -198,7 +198,8 @@ def test_a_list_or_an_id_in_place_of_a_stream_gets_the_next_step(call, redis, co
     assert "celery is a list" in call(command, "celery", "--all", status=1)
 
 
-def test_dead_list_names_a_database_with_dead_letters(call, redis, mail, server):
+def test_lists_point_to_the_dead_letters_they_omit(call, redis, mail, server):
     redis.execute_command("XJOB DEADLETTER mail workers", mail["retrying"])
+    assert "1 dead letter: felixresp dead list mail" in call("jobs list mail")
     printed = call(f"dead list {server.url}/3")
     assert printed.endswith(f": felixresp dead list --url {server.url}\n")
