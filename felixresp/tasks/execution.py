@@ -34,6 +34,7 @@ from felixresp.client.waking import Report, send_reports
 from felixresp.job_format import (
     GROUP,
     RESULT_TTL_S,
+    result_key,
     store_cancelled,
     store_failure,
     store_success,
@@ -67,7 +68,8 @@ if TYPE_CHECKING:
 _UNKNOWN_MAX_S = 86_400  # How long a job waits for a worker that knows its task.
 _SPARE_S = 30  # For what is not the task's own work, such as hooks after its end.
 _RETRY_MS = 1000
-SHORT_RUN_S = 0.05  # A quicker success is not worth a request to check for a cancel.
+SHORT_RUN_S = 0.05  # A shorter run is not worth a request to check for a cancel.
+_CHECK_S = 1.0  # The longest that this check delays the hooks.
 _ANSWER_S = 0.2  # If a step's request takes longer, the task's timeout pauses.
 
 
@@ -122,6 +124,8 @@ async def cancellable(work: Awaitable[object]) -> object:
     cancels ``work`` before it kills the process."""
     run = _plain_run.get()
     run.inner = asyncio.current_task()
+    if run.on_inner_loop:
+        run.on_inner_loop(run)
     try:
         return await work
     except asyncio.CancelledError as error:
@@ -144,10 +148,10 @@ def untimed() -> Iterator[None]:
             run.untimed_until = before
 
 
-def is_cancelled(*, ask_server: bool) -> bool:
+def is_cancelled() -> bool:
     """In a plain task: tell whether its job is cancelled."""
     run = _plain_run.get(None)
-    if run and ask_server:
+    if run and run.needs_cancel_check:
         with untimed():
             run.check_for_cancel()
     return run is not None and run.is_cancelled
@@ -184,10 +188,13 @@ class Run:
         self.is_killed = False
         self.knows_of_cancel = False  # From a heartbeat.
         self.inner: asyncio.Task[Any] | None = None  # See ``cancellable``.
+        self.on_inner_loop: Callable[[Run], None] | None = None
+        self.subprocesses: list[asyncio.SubprocessTransport] = []
         self.untimed_until = 0.0  # By ``time.monotonic``.
         self.before_failure_hooks: Callable[[Run, Settlement], None] | None = None
         self._app = app
         self._error = error
+        self._checked_at = 0 if error else time.monotonic()  # For a cancel.
         self.steps = StoredSteps(app, delivery, self.message)
         self._job = TaskContext(
             self.message.id,
@@ -212,6 +219,10 @@ class Run:
     def is_cancelled(self) -> bool:
         return self.knows_of_cancel or self.steps.is_cancelled
 
+    @property
+    def needs_cancel_check(self) -> bool:
+        return time.monotonic() - self._checked_at > SHORT_RUN_S
+
     def check_for_cancel(self) -> None:
         """Ask the server, once: the worker's last heartbeat may be a second old."""
         server, delivery = self._app.server, self.delivery
@@ -220,6 +231,7 @@ class Run:
             (left_ms,) = server.call("XEXTEND", *claim, "HEARTBEAT")
             if left_ms < 0:
                 self.knows_of_cancel = True
+        self._checked_at = time.monotonic()
 
     def is_untimed(self, now: float) -> bool:
         asked_at = min(self.steps.asked_at, default=now)
@@ -233,7 +245,8 @@ class Run:
                 return self._cancelled()
             if isinstance(settlement, Suspended):
                 settlement = self._suspend(settlement)
-            if failure_hooks := self._failure_hooks(settlement):
+            failure_hooks = self._failure_hooks(settlement)
+            if failure_hooks and self.needs_cancel_check:
                 self.check_for_cancel()
                 if self.knows_of_cancel:
                     return self._cancelled()
@@ -253,9 +266,11 @@ class Run:
                     settlement = await in_thread(self._suspend, wait)
                 except asyncio.CancelledError:  # The thread may or may not succeed.
                     settlement = self._run_again(wait)
-            if failure_hooks := self._failure_hooks(settlement):
-                with suppress(asyncio.CancelledError):  # The job has ended anyway.
-                    await in_thread(self.check_for_cancel)
+            failure_hooks = self._failure_hooks(settlement)
+            if failure_hooks and self.needs_cancel_check:
+                # In an outage, the steps of other jobs may have taken all threads.
+                with suppress(TimeoutError, asyncio.CancelledError):
+                    await asyncio.wait_for(in_thread(self.check_for_cancel), _CHECK_S)
                 if self.knows_of_cancel:
                     return self._cancelled()
             for hook in failure_hooks:
@@ -342,6 +357,9 @@ class Run:
         result = store_cancelled(
             delivery.stream, self.message.id, ttl_s, delivery.entry_id
         )
+        if ttl_s > RESULT_TTL_S:  # A tool does not know the task's own.
+            key = result_key(delivery.stream, self.message.id)
+            result.append(("PEXPIRE", key, math.ceil(ttl_s * 1000)))
         result += self._app.result_commands(self.message, ttl_s)
         return Settlement("cancelled", [*result, nack])
 

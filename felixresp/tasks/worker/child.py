@@ -178,13 +178,18 @@ class _Child:
 
     def _call(self, slot: int, job: ipc.Assignment, run: Run) -> None:
         _announce(job, run)
-        self._finish(slot, job, run, self._watchdog.call(slot, run))
+        settlement = self._watchdog.call(slot, run)
+        if run.is_cancelled:
+            for pause_s in self._watchdog.wind_down(slot, run):
+                time.sleep(pause_s)
+        self._finish(slot, job, run, settlement)
 
     async def _acall(self, slot: int, job: ipc.Assignment, run: Run) -> None:
         _announce(job, run)
         if settlement := await self._watchdog.acall(slot, run):
-            if run.is_cancelled:  # It keeps its key until all of its code has ended.
-                await self._watchdog.wait_for_offloaded(run)
+            if run.is_cancelled:
+                for pause_s in self._watchdog.wind_down(slot, run):
+                    await asyncio.sleep(pause_s)
             self._finish(slot, job, run, settlement)
 
     def _fail(
@@ -196,8 +201,8 @@ class _Child:
         self, slot: int, job: ipc.Assignment, run: Run, settlement: Settlement
     ) -> None:
         report = self._conclude(slot, job, run, settlement)
-        if run.is_interrupted and settlement.failure:  # The supervisor settles it.
-            return
+        if run.is_interrupted and (settlement.failure or run.is_cancelled):
+            return  # The supervisor settles it.
         with suppress(Exception):  # An application's log handler may raise.
             _report(run, settlement, report.took_s)
         if self._max_memory and (size := resident_bytes()[0]) > self._max_memory:

@@ -97,13 +97,22 @@ class Overdue(NamedTuple):
     is_abandoned: bool = False
 
 
+class CutShort(NamedTuple):
+    """A kill or a timeout has interrupted a cancelled job. Only the end of the process
+    is sure to stop all that the job has started."""
+
+    slot: int
+
+
 class Recycle(NamedTuple):
     """The process should get no more jobs."""
 
     reason: str
 
 
-Report = Ready | Finished | Failed | Isolate | Overdue | Recycle | RelayReport
+Report = (
+    Ready | Finished | Failed | Isolate | Overdue | CutShort | Recycle | RelayReport
+)
 
 
 def frame(message: object) -> bytes:

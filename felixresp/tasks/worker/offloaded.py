@@ -15,59 +15,59 @@ from typing import Any
 from felixresp.tasks.execution import Run
 
 _STUCK_MAX = 4  # Threads that timed-out jobs have left behind.
+_Owner = Callable[[], Run | None]  # Returns the job whose code is calling.
 
 
 class Offloaded:
-    """Wraps the loop's methods, since the application chooses the loop's class."""
-
-    def __init__(
-        self, loop: Any, slots: int, current_run: Callable[[], Run | None]
-    ) -> None:
-        self._loop = loop
-        self._current_run = current_run
+    def __init__(self, loop: Any, slots: int, owner: _Owner) -> None:
         self._calls: dict[Future[Any], Run] = {}
-        self._processes: dict[asyncio.SubprocessTransport, Run] = {}
-        # A timeout cannot end a thread, so beyond the usual each job has one to lose.
-        usual = min(32, (os.cpu_count() or 1) + 4)
-        self._threads = ThreadPoolExecutor(usual + slots + _STUCK_MAX, "asyncio")
-        loop.set_default_executor(self._default_executor())
-        loop.run_in_executor = partial(self._run_in_executor, loop.run_in_executor)
-        loop.subprocess_exec = partial(self._spawn, loop.subprocess_exec)
-        loop.subprocess_shell = partial(self._spawn, loop.subprocess_shell)
+        self.track(loop, owner)
+        if not _default_executor(loop):  # A start hook may set one.
+            # A timeout cannot end a thread, so each job has one more to lose.
+            threads = min(32, (os.cpu_count() or 1) + 4) + slots + _STUCK_MAX
+            loop.set_default_executor(ThreadPoolExecutor(threads, "asyncio"))
+
+    def track(self, loop: Any, owner: _Owner) -> None:
+        """Wrap the loop's methods. The application chooses its class, as for uvloop."""
+        run_in_executor, set_default = loop.run_in_executor, loop.set_default_executor
+
+        def submit(executor: Executor | None, func: Any, *args: Any) -> Any:
+            run, executor = owner(), executor or _default_executor(loop)
+            if run is None or executor is None:
+                return run_in_executor(executor, func, *args)
+            future = executor.submit(func, *args)
+            self._calls[future] = run
+            future.add_done_callback(self._calls.pop)
+            return asyncio.wrap_future(future, loop=loop)
+
+        def remember_default(executor: Executor) -> None:
+            set_default(executor)
+            loop._default_executor = executor  # uvloop hides its own.
+
+        loop.run_in_executor, loop.set_default_executor = submit, remember_default
+        loop.subprocess_exec = partial(_spawn, loop.subprocess_exec, owner)
+        loop.subprocess_shell = partial(_spawn, loop.subprocess_shell, owner)
 
     def is_running(self, run: Run) -> bool:
         """Tell whether a job has left work running."""
-        if run in self._calls.copy().values():
-            return True
-        # A job that has ended by itself leaves a subprocess on purpose.
-        return run.is_timed_out and run in self._running_processes().values()
+        return run in self._calls.copy().values() or bool(_running_subprocesses(run))
 
     def has_too_many_stuck(self) -> bool:
         calls = self._calls.copy().items()
         stuck = sum(run.is_timed_out and future.running() for future, run in calls)
         return stuck > _STUCK_MAX
 
-    def _default_executor(self) -> Executor:
-        """Return the executor of ``to_thread``. The application may set its own."""
-        return getattr(self._loop, "_default_executor", None) or self._threads
 
-    def _run_in_executor(
-        self, original: Any, executor: Executor | None, func: Any, *args: Any
-    ) -> Any:
-        run = self._current_run()
-        if run is None:
-            return original(executor, func, *args)
-        future = (executor or self._default_executor()).submit(func, *args)
-        self._calls[future] = run
-        future.add_done_callback(self._calls.pop)
-        return asyncio.wrap_future(future, loop=self._loop)
+def _default_executor(loop: Any) -> Executor | None:
+    return getattr(loop, "_default_executor", None)
 
-    async def _spawn(self, original: Any, /, *args: Any, **kwargs: Any) -> Any:
-        transport, protocol = await original(*args, **kwargs)
-        if run := self._current_run():
-            self._processes = self._running_processes() | {transport: run}
-        return transport, protocol
 
-    def _running_processes(self) -> dict[asyncio.SubprocessTransport, Run]:
-        started = self._processes.items()
-        return {one: run for one, run in started if one.get_returncode() is None}
+async def _spawn(spawn: Any, owner: _Owner, /, *args: Any, **kwargs: Any) -> Any:
+    transport, protocol = await spawn(*args, **kwargs)
+    if run := owner():
+        run.subprocesses = [*_running_subprocesses(run), transport]
+    return transport, protocol
+
+
+def _running_subprocesses(run: Run) -> list[asyncio.SubprocessTransport]:
+    return [one for one in run.subprocesses if one.get_returncode() is None]

@@ -201,6 +201,8 @@ class Pool:
             self._on_abandoned(process, report)
         elif isinstance(report, ipc.Overdue):
             process.kill_overdue(report.slot, report.stack)
+        elif isinstance(report, ipc.CutShort):
+            process.kill_leftovers(report.slot)
         elif isinstance(report, ipc.Recycle):
             process.recycle(report.reason)
         elif isinstance(report, RelayReport):

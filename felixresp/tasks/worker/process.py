@@ -46,6 +46,7 @@ class Process:
         self._process: asyncio.subprocess.Process | None = None
         self._is_frozen = False
         self._is_lent = False  # To one job.
+        self._has_leftovers = False  # A killed job may have left subprocesses.
         self._jobs_left = options.max_jobs or math.inf
         self._free = list(range(1 if is_isolated else options.concurrency))
         self._unsent: list[tuple[int, ipc.Assignment]] = []
@@ -74,7 +75,7 @@ class Process:
             self.kill()
         status = await process.wait()
         self.is_ready = False
-        if status or self.jobs:
+        if status or self.jobs or self._has_leftovers:
             self._kill_group()
         with suppress(OSError):  # A task's own child may keep the socket open.
             self._socket.shutdown(socket.SHUT_RD)
@@ -194,6 +195,12 @@ class Process:
         if late and (late == begun or any(activity.has_loop[slot] for slot in late)):
             self._overdue = dict.fromkeys(late, "A call into C was holding the GIL.")
             self.kill()
+
+    def kill_leftovers(self, slot: int) -> None:
+        """End what a cancelled job has started, as soon as that harms no other job."""
+        self.cancel(slot, kill=True)
+        self._stuck_from[slot], self._has_leftovers = 0, True
+        self.kill_if_only_stuck()
 
     def kill_if_only_stuck(self) -> None:
         """End killed jobs with their process, once its other jobs have ended."""

@@ -14,7 +14,7 @@ import sys
 import threading
 import time
 import types
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Iterator
 from contextlib import suppress
 from contextvars import Context, ContextVar
 from dataclasses import dataclass
@@ -27,6 +27,7 @@ from felixresp.tasks.worker.ipc import (
     FROZEN_S,
     KILLED,
     Activity,
+    CutShort,
     Overdue,
     Recycle,
     Report,
@@ -72,6 +73,7 @@ class Watchdog:
         self._report = report
         self._timers: dict[int, _Timer] = {}
         self._abandoned: list[_Timer] = []  # Collecting a coroutine would resume it.
+        self._winding_down: set[int] = set()  # Slots.
         self._loop_ran = threading.Event()
         self._offloaded = Offloaded(loop, len(activity.began), _current_run)
         activity.tick[0] = time.monotonic()
@@ -80,7 +82,7 @@ class Watchdog:
 
     @property
     def has_jobs(self) -> bool:
-        return bool(self._timers)
+        return bool(self._timers or self._winding_down)
 
     def expect(self, slot: int, run: Run) -> None:
         """Count a plain job before its thread has started it."""
@@ -88,6 +90,7 @@ class Watchdog:
 
     def call(self, slot: int, run: Run) -> Settlement:
         self._start(slot, run)
+        run.on_inner_loop = self._track_inner_loop
         try:
             return run.call(self._loop)
         finally:
@@ -118,10 +121,17 @@ class Watchdog:
             self._timers.pop(slot, None)
         return None
 
-    async def wait_for_offloaded(self, run: Run) -> None:
-        """Wait for the threads and subprocesses that an ``async`` job has left."""
+    def wind_down(self, slot: int, run: Run) -> Iterator[float]:
+        """Yield pauses until the offloaded work of a cancelled job has ended, since it
+        keeps its key until then. A job that ran to its end leaves work on purpose."""
+        if not (run.is_timed_out or run.is_interrupted or run.steps.is_cancelled):
+            return
+        if run.is_timed_out:
+            self._report(CutShort(slot))
+        self._winding_down.add(slot)
         while self._offloaded.is_running(run):
-            await asyncio.sleep(_TICK_S)
+            yield _TICK_S
+        self._winding_down.remove(slot)
 
     async def cancel_jobs(self) -> None:
         """At the end of a drain."""
@@ -163,6 +173,9 @@ class Watchdog:
         timer = _Timer(slot, run, now + timeout_s, threading.get_ident())
         self._timers[slot] = timer
         return timer
+
+    def _track_inner_loop(self, run: Run) -> None:
+        self._offloaded.track(asyncio.get_running_loop(), lambda: run)
 
     def _postpone(self, timers: list[_Timer], now: float, passed_s: float) -> None:
         """Postpone timeouts while the GIL was held, another job blocked the loop, or
@@ -207,12 +220,15 @@ class Watchdog:
                 self._report(Recycle("timed-out tasks have left threads running"))
 
     def _abandon(self, timer: _Timer) -> None:
-        if timer.run.is_cancelled and self._offloaded.is_running(timer.run):
-            return  # It keeps its key. The next alarm tries again.
-        if self._timers.get(timer.slot) is timer:
-            self._abandoned.append(self._timers.pop(timer.slot))
-            stack = _awaiting_stack(timer.coroutine)
-            self._report(Overdue(timer.slot, stack, is_abandoned=True))
+        if self._timers.get(timer.slot) is not timer:
+            return
+        if timer.run.is_cancelled:
+            self._report(CutShort(timer.slot))
+            if self._offloaded.is_running(timer.run):
+                return  # It keeps its key. The next alarm tries again.
+        self._abandoned.append(self._timers.pop(timer.slot))
+        stack = _awaiting_stack(timer.coroutine)
+        self._report(Overdue(timer.slot, stack, is_abandoned=True))
 
     def _interrupt(self, *_: object) -> None:
         """A signal handler runs in the context of the code that blocks the loop."""

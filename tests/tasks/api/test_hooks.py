@@ -10,6 +10,8 @@ from threading import Event
 import pytest
 import sentry_sdk
 
+from felixresp.client.cancelling import cancel
+from felixresp.client.round_trips import run_trips
 from felixresp.tasks import Retry, current_job
 from felixresp.tasks.errors import WorkerLost
 from felixresp.tasks.execution import Delivery, Run
@@ -148,3 +150,16 @@ def test_a_job_that_fails_just_after_its_cancel_runs_no_hook(app, client, functi
     assert (settlement.outcome, failures) == ("cancelled", [])
     (result,) = client.keys("*:result:*")
     assert 0 < client.ttl(result) <= 60
+
+
+def test_a_cancelled_run_applies_a_longer_result_ttl(app, client):
+    app.on_failure(print)
+    app.task(name="charge", result_ttl=86_400)(plain).enqueue()
+    (entry,) = app.server.call("XPOLL", "default", "workers", "w", "CANCELLABLE")
+    run = Run(app, Delivery.read("default", "default", entry), Event(), WorkerLost())
+    run_trips(cancel(("default", entry[0]), 3600), app.server.send)
+
+    app.server.send(run.call().commands)
+
+    (result,) = client.keys("*:result:*")
+    assert client.ttl(result) > 3600

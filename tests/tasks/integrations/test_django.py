@@ -189,7 +189,7 @@ def test_the_record_of_a_cancelled_job_expires_with_its_result(app, client):  # 
 
 
 def test_a_job_that_ends_just_after_its_cancel_has_not_finished(app, sent, monkeypatch):
-    monkeypatch.setattr("felixresp.tasks.django.app.SHORT_RUN_S", -1)
+    monkeypatch.setattr("felixresp.tasks.execution.SHORT_RUN_S", -1)
     result = add.enqueue(1)
     (entry,) = app.server.call("XPOLL", "default", "workers", "w", "CANCELLABLE")
     assert add.get_job(result.id).cancel(any_state=True)

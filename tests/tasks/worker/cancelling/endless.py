@@ -82,12 +82,17 @@ async def stubborn_in_thread(name: str) -> None:
         await asyncio.sleep(1000)
 
 
-@app.task(timeout=3)
-async def times_out_in_thread(name: str) -> None:
-    try:
-        await asyncio.to_thread(sample.wait_for.func, name)
-    finally:
-        await asyncio.to_thread(Path("timed-out").touch)
+times_out = app.task(name="times_out", timeout=4)(in_thread.func)
+
+
+@app.task
+def in_inner_loop(name: str):
+    return in_subprocess.func(name)
+
+
+@app.task
+async def past_the_loop(name: str) -> None:
+    await asyncio.wrap_future(ThreadPoolExecutor().submit(_sleep, name))
 
 
 @app.task

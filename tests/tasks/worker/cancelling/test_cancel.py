@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import signal
+from contextlib import closing
 
 import pytest
 
@@ -79,7 +80,7 @@ def test_threads_and_subprocesses_are_killed_after_the_neighbours(worker, tmp_pa
     beside = endless.wait_for.enqueue("end")
     worker.pids("end.began")
     tasks = [endless.shared, endless.in_thread, endless.stubborn_in_thread]
-    tasks += endless.in_own_executor, endless.in_subprocess
+    tasks += endless.in_own_executor, endless.in_subprocess, endless.in_inner_loop
 
     _, successors = kill(worker, tasks)
 
@@ -91,18 +92,35 @@ def test_threads_and_subprocesses_are_killed_after_the_neighbours(worker, tmp_pa
     assert beside.result(WAIT_S) == len(worker.pids("end.began")) == 1
 
 
-def test_a_cancelled_job_that_times_out_keeps_its_key_for_its_thread(worker, tmp_path):
-    job = endless.times_out_in_thread.using(key="k").enqueue("a")
-    successor = endless.is_alone.using(key="k").enqueue("b")
-    worker.pids("a.began")
+def test_a_kill_without_neighbours_ends_all_threads(worker):
+    _, (successor,) = kill(worker, [endless.past_the_loop])
+
+    assert successor.result(WAIT_S)
+
+
+def test_a_timeout_kills_the_thread_of_a_cancelled_job(worker):
+    job = endless.times_out.using(key="k").enqueue("a")
+    successor = endless.is_alone.using(key="k").enqueue("a")
+    worker.pids("a")
 
     assert job.cancel(any_state=True)
-    until((tmp_path / "timed-out").exists)
 
-    assert endless.is_alone.enqueue("later").result(WAIT_S)
-    assert len(entry_ids("cancelling")) == len(entry_ids("waiting")) == 1
-    (tmp_path / "a").touch()
     assert successor.result(WAIT_S)
+
+
+def test_a_drain_ends_the_subprocess_of_a_cancelled_job(start, server):
+    endless.app.url = server.url
+    old = start("--drain-timeout=2", app=endless.__name__)
+    with closing(endless.app):
+        job = endless.in_subprocess.using(key="k").enqueue("a")
+        successor = endless.is_alone.using(key="k").enqueue("a")
+        old.pids("a")
+        assert job.cancel(any_state=True)
+
+        old.process.terminate()
+        start(app=endless.__name__)
+
+        assert successor.result(WAIT_S)
 
 
 def test_a_crash_does_not_start_a_cancelled_job_again(worker, tmp_path):
