@@ -7,7 +7,7 @@ from argparse import Namespace
 
 from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.jobs.change_many import change_selection
-from felixresp.cli.jobs.killing import wait_for_kill
+from felixresp.cli.jobs.killing import kill_hints, wait_for_kill
 from felixresp.cli.jobs.listing import job_table
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
@@ -28,18 +28,7 @@ from felixresp.tools.queries.queues.lookup import QueueGroup
 
 def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> int:
     wording = CHANGES[args.change]
-    if job.state not in APPLIES[args.change]:
-        msg = f"{printable(job.id)} is {job.state}. {wording.refusal}"
-        names = job.key, queue.group, job.id
-        if job.state == "dead":
-            msg += f"\nRetry it: {hint('jobs retry', *names)}"
-            msg += f"\nOr discard it: {hint('dead discard', *names)}"
-        if job.state == "cancelling":
-            msg += f"\nEnd its code: {hint('jobs cancel', *names, kill=True)}"
-        raise FatalError(msg)
-    if job.state == "dead" and not job.fields:
-        msg = f"{printable(job.id)} cannot be retried: its entry was deleted"
-        raise FatalError(msg)
+    _check_applies(args.change, job, queue.group)
     if args.change == "dead-letter":  # Its output is an account, also for one job.
         selection = Selection.of(queue.group, job.state, [job])
         return change_selection(server, queue, selection, args)
@@ -62,4 +51,22 @@ def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> 
         print(json_line({"id": change.id}))
     else:
         print(f"{printable(change.id)} {wording.done}.")
+        if args.change == "cancel" and change.running_children:
+            print(*kill_hints(change.running_children), sep="\n")
     return wait_for_kill(server, change) if args.change == "kill" else 0
+
+
+def _check_applies(change: str, job: Job, group: bytes) -> None:
+    """Raise FatalError, with the next step, if the job cannot be changed so."""
+    if job.state not in APPLIES[change]:
+        msg = f"{printable(job.id)} is {job.state}. {CHANGES[change].refusal}"
+        names = job.key, group, job.id
+        if job.state == "dead":
+            msg += f"\nRetry it: {hint('jobs retry', *names)}"
+            msg += f"\nOr discard it: {hint('dead discard', *names)}"
+        if job.state == "cancelling":
+            msg += f"\nEnd its code: {hint('jobs cancel', *names, kill=True)}"
+        raise FatalError(msg)
+    if job.state == "dead" and not job.fields:
+        msg = f"{printable(job.id)} cannot be retried: its entry was deleted"
+        raise FatalError(msg)

@@ -8,9 +8,11 @@ from contextlib import suppress
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
+from felixresp.client.cancelling import Place
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named
 from felixresp.clock import SystemClock
+from felixresp.job_format import GROUP
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import age, number
 from felixresp.tools.display.hints import hint
@@ -23,6 +25,7 @@ from felixresp.tools.queries.reports.workers import (
     read_workers,
     worker_requests,
 )
+from felixresp.tools.queries.text_replies import as_bytes
 
 WAIT_MS = 10_000
 _LOOK_S = 0.2
@@ -51,11 +54,22 @@ def wait_for_kill(server: Client, change: JobChange) -> int:
     return 1 if change.kill_refusals else 0
 
 
+def kill_hints(children: Sequence[Place]) -> Iterator[str]:
+    """Say how to kill a cancelled job's running children: it no longer knows them."""
+    yield "Its running children were cancelled too. To end their code now:"
+    for stream, entry_id in children[:_JOBS_SHOWN]:
+        names = map(as_bytes, (stream, GROUP, entry_id))
+        yield f"  {hint('jobs cancel', *names, kill=True)}"
+    if len(children) > _JOBS_SHOWN:
+        yield f"and {number(len(children) - _JOBS_SHOWN)} more: {hint('workers')}"
+
+
 def _not_ended(server: Client, killed: Sequence[Job]) -> Iterator[str]:
     yield "Its code has not ended yet. The request stays in force."
     for name in sorted({job.consumer for job in killed})[:_WORKERS_SHOWN]:
         with suppress(ReplyError):  # The user may not list workers.
             yield from _delay_on(server, name, killed)
+    yield "Restarting the worker ends it too, and gives its other jobs back."
     yield f"See what still runs: {hint('workers')}"
 
 

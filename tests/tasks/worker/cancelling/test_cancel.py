@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import signal
 from contextlib import closing
 
@@ -166,3 +167,17 @@ def test_the_command_kills_or_names_the_jobs_that_it_waits_for(
     assert cancel_and_kill(second, WAIT_S) == 0
     assert all(endless.is_alone.enqueue(name).result(WAIT_S) for name in "bc")
     assert set(map(status, (alone, first, second))) == {JobStatus.CANCELLED}
+
+
+def test_a_cancel_prints_the_command_that_kills_a_child(worker, server, capsys):
+    parent = endless.has_failed_child.enqueue("a")
+    worker.pids("a.began")
+    until(lambda: entry_ids("suspended"))
+
+    assert command.run(["cancel", "default", parent.id, "--yes", server.url]) == 0
+
+    (hint,) = re.findall("felixresp jobs (.*)", capsys.readouterr().out)
+    assert str(server.port) in hint
+    assert len(entry_ids("cancelling")) == 1
+    assert command.run([*shlex.split(hint), "--yes"]) == 0
+    assert not entry_ids("cancelling")
