@@ -80,8 +80,6 @@ def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:
     """Connect and run ``act``. Return its exit status, or print the error and return
     1."""
     end_on_hangup()
-    if args.url == "" and "yes" in args:  # Every command that changes jobs has --yes.
-        return fail("nothing was changed: --url is empty; give a URL, or leave it out")
     url = _given_url(args)
     try:
         with (

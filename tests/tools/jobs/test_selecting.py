@@ -155,22 +155,6 @@ def test_retry_takes_dead_letters_too_and_run_does_not(redis, call):
     assert [job["id"] for job in listed(call, "--state waiting")] == ids[:5]
 
 
-@pytest.mark.parametrize(
-    "line",
-    [
-        "jobs cancel mail --all",
-        "jobs enqueue mail send",
-        "dead discard mail --all",
-        "pause mail",
-        "cron run mail digest",
-    ],
-)
-@pytest.mark.usefixtures("mail")
-def test_a_change_refuses_an_empty_url(call, line):
-    # Without the check, FELIXRESP_URL would lead to this test's server.
-    assert "--url is empty" in call(line, "--yes", "--url", "", status=1)
-
-
 def test_an_id_never_takes_more_than_its_other_words_say(call, redis, mail):
     line = "jobs cancel mail own-running --state waiting --yes"
     assert "is running, not waiting" in call(line, status=1)
