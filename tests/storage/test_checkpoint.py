@@ -578,7 +578,10 @@ def test_a_database_that_lmdb_gave_up_is_opened_anew(
     before = harness.describe()
     end(harness)
 
-    assert harness.store.writable()
+    # The failure may have aborted a preallocation, which is retried after a delay.
+    while not harness.store.writable():
+        deadline.check()
+        harness.tick()
     harness.crash()
     assert harness.describe() == before
 

@@ -45,6 +45,7 @@ def make_samples(root: Path) -> None:
                 client.save()
             elif turn == 2:  # This commit gets a segment of its own.
                 client.pipeline().set("filler", b"f" * 2**20).delete("filler").execute()
+        client.ping()  # The sync marker is written after the last reply.
         copy_directory(live, root / "killed")
         client.save()
         client.xadd("jobs", {"job": "the last"})
