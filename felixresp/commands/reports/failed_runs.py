@@ -10,13 +10,12 @@ from typing import NamedTuple
 from felixresp.commands.context import Context
 from felixresp.commands.reports.streams import UNIT_BYTES, exists, may_see
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.intervention import RETRYING
+from felixresp.engine.groups.intervention import DEAD, RETRYING
 from felixresp.engine.ids import SEQ_MAX, EntryID
 from felixresp.engine.scheduling.cron import JOBS_MAX, Cron
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.unique import digest_of
 
-DEAD = b"dead"
 _LOAD_WORK, _JOBS_PER_UNIT = 20, 20
 
 

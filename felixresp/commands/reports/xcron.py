@@ -11,7 +11,7 @@ from felixresp.commands.groups.action_log import log_action, quoted
 from felixresp.commands.groups.allowed import allowed
 from felixresp.commands.groups.paging import read_count
 from felixresp.commands.incremental import Steps, run_incrementally
-from felixresp.commands.reports.failed_runs import DEAD, FailedRun, failed_runs
+from felixresp.commands.reports.failed_runs import FailedRun, failed_runs
 from felixresp.commands.reports.streams import (
     UNIT_BYTES,
     brief_fields,
@@ -23,6 +23,7 @@ from felixresp.commands.reports.streams import (
 from felixresp.commands.row import Row, one_key
 from felixresp.engine.changes import CronJob
 from felixresp.engine.due import NEVER
+from felixresp.engine.groups.intervention import DEAD
 from felixresp.engine.ids import MAX_ID, EntryID, format_id
 from felixresp.engine.scheduling.cron import run_now
 from felixresp.protocol.reply import Map, Reply
