@@ -216,6 +216,7 @@ def test_an_async_task_is_cancelled_at_its_timeout(app):
 
 
 def test_an_outage_costs_a_job_no_attempt_and_no_time(app, monkeypatch):
+    monkeypatch.setattr("felixresp.tasks.execution.SHORT_RUN_S", float("inf"))
     add.enqueue(1)
     (entry,) = app.server.call("XPOLL", "default", "workers", "w")
     run = Run(app, Delivery.read("default", "default", entry), Event())
@@ -230,8 +231,7 @@ def test_an_outage_costs_a_job_no_attempt_and_no_time(app, monkeypatch):
     monkeypatch.setattr(app.server, "call", answer_only_the_third)
 
     assert run.call().outcome == "done"
-    assert len(spared) >= 5  # A slow run also checks for a cancel.
-    assert all(spared)
+    assert spared == [True] * 5
     assert run.untimed_until == 0
 
 
