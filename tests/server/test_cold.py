@@ -15,7 +15,7 @@ from felixresp.server.server import Server
 from felixresp.storage.formats.records import node_key
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import Peer, RunningServer
-from tests.storage.harness import copy_directory
+from tests.support.snapshots import copy_directory
 from tests.support.wire import Lost, Refused, entry_ids
 
 ENTRIES = 200

@@ -14,8 +14,8 @@ from felixresp.server.effects import end_pause
 from felixresp.server.server import Server
 from felixresp.storage.base import Recovered, StoreError
 from tests.server.running import Peer, RunningServer, journal_store, read_to_end
-from tests.storage.harness import copy_directory
 from tests.support.memory_store import MemoryStore
+from tests.support.snapshots import copy_directory
 from tests.support.wire import Lost, Refused, entry_ids, named
 
 

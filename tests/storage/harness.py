@@ -35,6 +35,7 @@ from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.segments import READY_MIN
 from felixresp.storage.local.store import JournalStore
 from tests.support.memory_store import Deferred, MemoryStore
+from tests.support.snapshots import copy_directory
 from tests.support.state import describe
 from tests.support.waiting import Deadline
 
@@ -52,17 +53,6 @@ def small(**settings: Value) -> Settings:
         "group_max_attempts": 2,
     }
     return Settings(**(defaults | settings))
-
-
-def copy_directory(old: Path, new: Path) -> None:
-    """What a process killed now would leave; segments may be made meanwhile."""
-    while True:
-        try:
-            shutil.copytree(old, new)
-        except shutil.Error:  # one was renamed under the copy
-            shutil.rmtree(new)
-        else:
-            return
 
 
 class StoreHarness:

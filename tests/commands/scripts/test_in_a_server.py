@@ -9,9 +9,9 @@ from redis.exceptions import ResponseError
 
 from felixresp.protocol.preamble import make_preamble
 from tests.server.running import STORES, Peer, RunningServer
-from tests.storage.harness import copy_directory
 from tests.support.postgresql import store_flags
 from tests.support.server_process import ServerProcess
+from tests.support.snapshots import copy_directory
 from tests.support.waiting import until
 from tests.support.wire import Wire
 

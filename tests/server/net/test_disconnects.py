@@ -23,8 +23,8 @@ from felixresp.server.net.connection import Connection
 from felixresp.server.server import Server
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import RunningServer
-from tests.storage.harness import copy_directory
 from tests.support.seeds import SEED
+from tests.support.snapshots import copy_directory
 from tests.support.state import describe
 
 CLIENTS = 8

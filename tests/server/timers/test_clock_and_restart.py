@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
 import time
-from contextlib import suppress
 
 import pytest
 
@@ -13,6 +11,7 @@ from felixresp.config import Settings
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import RunningServer
 from tests.support import quotas
+from tests.support.snapshots import copy_directory
 from tests.support.wire import named
 
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
@@ -33,18 +32,8 @@ def correct(running):
 
 def crash_copy(running, directory):
     """What a crash would leave now."""
-
-    def copy(source, target):
-        with suppress(FileNotFoundError):  # A thread renames and deletes spare files.
-            shutil.copy(source, target)
-
     with running.stopped():
-        shutil.copytree(
-            directory / "stopped",
-            directory / "crashed",
-            ignore=shutil.ignore_patterns("filling-*"),
-            copy_function=copy,
-        )
+        copy_directory(directory / "stopped", directory / "crashed")
 
 
 def work(client):

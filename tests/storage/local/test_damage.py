@@ -14,7 +14,8 @@ import pytest
 
 from felixresp.storage.base import StoreError
 from felixresp.storage.formats.frames import BLOCK_BYTES, segment_numbers, segment_path
-from tests.storage.harness import JournalHarness, copy_directory, small
+from tests.storage.harness import JournalHarness, small
+from tests.support.snapshots import copy_directory
 
 FRAMES = 5
 STEP = 37  # every so many bytes, so that each field of each block is met

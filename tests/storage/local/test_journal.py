@@ -23,7 +23,8 @@ from felixresp.storage.formats.frames import (
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.segments import READY_MIN
 from felixresp.storage.local.store import JournalStore
-from tests.storage.harness import JournalHarness, copy_directory, small
+from tests.storage.harness import JournalHarness, small
+from tests.support.snapshots import copy_directory
 from tests.support.waiting import Deadline
 
 FRAME_SEQ = 10  # offset in a frame of its number

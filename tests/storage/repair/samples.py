@@ -21,8 +21,9 @@ from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.lmdb_pages import Pages
 from felixresp.storage.local.repair.directory import prepared
 from felixresp.storage.local.store import JournalStore
-from tests.storage.harness import StoreHarness, copy_directory, small
+from tests.storage.harness import StoreHarness, small
 from tests.support.server_process import ServerProcess
+from tests.support.snapshots import copy_directory
 
 FLAGS = (
     *("--journal-segment-bytes", "1mb", "--checkpoint-seconds", "3600"),
