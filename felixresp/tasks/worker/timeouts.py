@@ -130,6 +130,11 @@ class Watchdog:
             self._report(CutShort(slot))
         self._winding_down.add(slot)
         while self._offloaded.is_running(run):
+            # The job's timer has ended with its task, but its timeout still applies.
+            is_late = self._activity.late_s(slot, time.monotonic()) > 0
+            if is_late and not run.is_timed_out:
+                run.is_timed_out = True
+                self._report(CutShort(slot))
             yield _TICK_S
         self._winding_down.remove(slot)
 

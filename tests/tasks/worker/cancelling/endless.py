@@ -85,6 +85,13 @@ async def stubborn_in_thread(name: str) -> None:
 times_out = app.task(name="times_out", timeout=4)(in_thread.func)
 
 
+@app.task(timeout=4)
+async def stops_at_a_step(name: str) -> None:
+    asyncio.get_running_loop().run_in_executor(None, _sleep, name)
+    for number in range(10_000):
+        await current_job().astep(f"pause {number}", asyncio.sleep, 0.1)
+
+
 @app.task
 def in_inner_loop(name: str):
     return in_subprocess.func(name)

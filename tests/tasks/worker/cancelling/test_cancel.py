@@ -99,8 +99,9 @@ def test_a_kill_without_neighbours_ends_all_threads(worker):
     assert successor.result(WAIT_S)
 
 
-def test_a_timeout_kills_the_thread_of_a_cancelled_job(worker):
-    job = endless.times_out.using(key="k").enqueue("a")
+@pytest.mark.parametrize("task", [endless.times_out, endless.stops_at_a_step])
+def test_a_timeout_kills_the_thread_of_a_cancelled_job(worker, task):
+    job = task.using(key="k").enqueue("a")
     successor = endless.is_alone.using(key="k").enqueue("a")
     worker.pids("a")
 
