@@ -23,6 +23,8 @@ _MAIN = "from felixresp.tasks.worker.child import main; main()"
 _EXIT_S = 5.0  # For cancelled tasks, stop hooks and atexit functions.
 _UNEXPLAINED_S = 5.0
 _KILL_S = 5.0  # For a process to end a killed job by itself.
+_GROUP_EXIT_S = 1.0  # Zombies stay in a process group if nobody reaps them.
+_GROUP_POLL_S = 0.01
 
 
 class Process:
@@ -77,6 +79,7 @@ class Process:
         self.is_ready = False
         if status or self.jobs or self._has_leftovers:
             self._kill_group()
+            await _wait_for_group(process.pid)
         with suppress(OSError):  # A task's own child may keep the socket open.
             self._socket.shutdown(socket.SHUT_RD)
         await reading
@@ -258,3 +261,13 @@ class Process:
                     self.has_loaded, self.idle_since = True, time.monotonic()
                     self.is_ready = self._process.returncode is None
                 self._on_report(self, report)
+
+
+async def _wait_for_group(group_id: int) -> None:
+    """Wait until a killed process group has exited, so that the next job finds its
+    locks and ports free."""
+    deadline = time.monotonic() + _GROUP_EXIT_S
+    with suppress(ProcessLookupError, PermissionError):
+        while time.monotonic() < deadline:
+            os.killpg(group_id, 0)
+            await asyncio.sleep(_GROUP_POLL_S)

@@ -70,7 +70,8 @@ async def in_own_executor(name: str) -> None:
 
 @app.task
 async def in_subprocess(name: str) -> None:
-    code = f"from {__name__} import _sleep; _sleep({name!r})"
+    # A killed process keeps its lock until the kernel has freed its memory.
+    code = f"from {__name__} import _sleep; big = b'x' * 2**28; _sleep({name!r})"
     await (await asyncio.create_subprocess_exec(sys.executable, "-c", code)).wait()
 
 
