@@ -47,6 +47,8 @@ class Process:
         self.began = self.idle_since = time.monotonic()
         self._process: asyncio.subprocess.Process | None = None
         self._is_frozen = False
+        self._is_killed = False
+        self._has_exited = asyncio.Event()  # With its subprocesses, if it was killed.
         self._is_lent = False  # To one job.
         self._has_leftovers = False  # A killed job may have left subprocesses.
         self._jobs_left = options.max_jobs or math.inf
@@ -80,6 +82,7 @@ class Process:
         if status or self.jobs or self._has_leftovers:
             self._kill_group()
             await _wait_for_group(process.pid)
+        self._has_exited.set()
         with suppress(OSError):  # A task's own child may keep the socket open.
             self._socket.shutdown(socket.SHUT_RD)
         await reading
@@ -144,7 +147,7 @@ class Process:
             self.kill()
 
     def kill(self) -> None:
-        self._is_frozen = True
+        self._is_frozen = self._is_killed = True
         if self._process and self._process.returncode is None:
             self._kill_group()
 
@@ -257,6 +260,8 @@ class Process:
             while True:
                 (length,) = ipc.LENGTH.unpack(await read(ipc.LENGTH.size))
                 report = pickle.loads(await read(length))
+                if self._is_killed:  # The report may free a job's key.
+                    await self._has_exited.wait()
                 if isinstance(report, ipc.Ready) and self._process:
                     self.has_loaded, self.idle_since = True, time.monotonic()
                     self.is_ready = self._process.returncode is None

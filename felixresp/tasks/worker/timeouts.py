@@ -48,6 +48,7 @@ class _Timer:
     task: asyncio.Task[Any] | None = None
     coroutine: Coroutine[Any, Any, Settlement] | None = None
     alarms: int = 0  # How often it has come due.
+    is_cut_short: bool = False  # Its process will be killed after the other jobs.
 
 
 _own_timer: ContextVar[_Timer] = ContextVar("felixresp.tasks.timer")
@@ -126,14 +127,15 @@ class Watchdog:
         keeps its key until then. A job that ran to its end leaves work on purpose."""
         if not (run.is_timed_out or run.is_interrupted or run.steps.is_cancelled):
             return
-        if run.is_timed_out:
+        is_cut_short = self._activity.cancel[slot] == KILLED
+        if is_cut_short:
             self._report(CutShort(slot))
         self._winding_down.add(slot)
         while self._offloaded.is_running(run):
             # The job's timer has ended with its task, but its timeout still applies.
-            is_late = self._activity.late_s(slot, time.monotonic()) > 0
-            if is_late and not run.is_timed_out:
-                run.is_timed_out = True
+            is_late = self._activity.late_s(slot, time.monotonic()) > CLEANUP_S
+            if is_late and not is_cut_short:
+                is_cut_short = True
                 self._report(CutShort(slot))
             yield _TICK_S
         self._winding_down.remove(slot)
@@ -206,7 +208,7 @@ class Watchdog:
         timer.run.is_timed_out = True
         if timer.task and timer.alarms == 1:
             self._loop.call_soon_threadsafe(self._cancel, timer)
-        elif timer.task and self._loop_ran.is_set():
+        elif timer.task and not self._may_block_loop(timer):
             self._loop.call_soon_threadsafe(self._abandon, timer)
         elif timer.task and timer.alarms == 2:
             self._report(Recycle("an async task has blocked it beyond its timeout"))
@@ -218,6 +220,13 @@ class Watchdog:
             stack = format_stack(frame) if frame else []
             self._report(Overdue(timer.slot, "".join(stack)))
 
+    def _may_block_loop(self, timer: _Timer) -> bool:
+        """Tell whether to blame the job for a loop that has missed its tick."""
+        if self._loop_ran.is_set():
+            return False
+        # Such a job comes due again and again, and busy threads delay the loop too.
+        return not timer.is_cut_short or _job_in(self._loop) is timer
+
     def _cancel(self, timer: _Timer) -> None:
         if timer.task and timer.alarms == 1:  # Or else it has been interrupted.
             timer.task.cancel()
@@ -228,6 +237,7 @@ class Watchdog:
         if self._timers.get(timer.slot) is not timer:
             return
         if timer.run.is_cancelled:
+            timer.is_cut_short = True
             self._report(CutShort(timer.slot))
             if self._offloaded.is_running(timer.run):
                 return  # It keeps its key. The next alarm tries again.

@@ -6,6 +6,7 @@ import asyncio
 import ctypes
 import fcntl
 import os
+import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from felixresp.tasks import App, JobFailed, current_job
+from felixresp.tasks.worker.timeouts import CLEANUP_S
 from tests.tasks.worker import sample
 
 app = App()
@@ -68,11 +70,21 @@ async def in_own_executor(name: str) -> None:
     await asyncio.get_running_loop().run_in_executor(ThreadPoolExecutor(), _sleep, name)
 
 
-@app.task
-async def in_subprocess(name: str) -> None:
+def _command(name):
     # A killed process keeps its lock until the kernel has freed its memory.
     code = f"from {__name__} import _sleep; big = b'x' * 2**28; _sleep({name!r})"
-    await (await asyncio.create_subprocess_exec(sys.executable, "-c", code)).wait()
+    return sys.executable, "-c", code
+
+
+@app.task
+async def in_subprocess(name: str) -> None:
+    await (await asyncio.create_subprocess_exec(*_command(name))).wait()
+
+
+@app.task
+async def in_popen(name: str) -> None:
+    subprocess.Popen(_command(name))
+    await asyncio.sleep(1000)
 
 
 @app.task
@@ -84,6 +96,18 @@ async def stubborn_in_thread(name: str) -> None:
 
 
 times_out = app.task(name="times_out", timeout=4)(in_thread.func)
+times_out_cleanly = app.task(name="cleanly", timeout=4)(awaiting.func)
+ignores_timeout = app.task(name="ignores", timeout=4)(stubborn_in_thread.func)
+
+
+@app.task
+async def delays_the_loop(name: str) -> None:
+    """Once the file exists, keep the loop from running, as busy threads can."""
+    with _locked(f"{name}.began"):
+        while not Path(name).exists():
+            await asyncio.sleep(0.01)
+        asyncio.get_running_loop().call_soon(time.sleep, CLEANUP_S + 0.5)
+        await asyncio.sleep(0.01)
 
 
 @app.task(timeout=4)

@@ -110,6 +110,45 @@ def test_a_timeout_kills_the_thread_of_a_cancelled_job(worker, task):
     assert successor.result(WAIT_S)
 
 
+def test_a_cancelled_job_that_times_out_cleanly_spares_its_process(worker):
+    job = endless.times_out_cleanly.using(key="k").enqueue("a")
+    successor = endless.is_alone.using(key="k").enqueue("a")
+    (pid,) = worker.pids("a")
+
+    assert job.cancel(any_state=True)
+
+    assert successor.result(WAIT_S)
+    assert worker.pids("a") == [pid, pid]
+
+
+def test_a_cancelled_job_is_not_blamed_for_a_slow_loop(worker, tmp_path):
+    beside = endless.delays_the_loop.enqueue("go")
+    job = endless.ignores_timeout.enqueue("a")
+    worker.pids("a")
+    assert job.cancel(any_state=True)
+    until(lambda: "recycling" in worker.log)
+
+    (tmp_path / "go").touch()
+
+    beside.result(WAIT_S)
+    assert len(worker.pids("go.began")) == 1
+
+
+def test_a_killed_job_keeps_its_key_until_its_subprocess_has_exited(worker, start):
+    job = endless.in_popen.using(key="k").enqueue("a")
+    successor = endless.is_alone.using(key="k").enqueue("a")
+    worker.pids("a")
+    start(app=endless.__name__)  # It takes the successor as soon as the key is free.
+    consumers = "XINFO", "CONSUMERS", "default", "workers"
+    until(lambda: len(endless.app.server.call(*consumers)) == 2)
+
+    assert job.cancel(any_state=True)
+    (id_,) = entry_ids("cancelling")
+    assert endless.app.server.call("XJOB", "KILL", "default", "workers", id_)
+
+    assert successor.result(WAIT_S)
+
+
 def test_a_drain_ends_the_subprocess_of_a_cancelled_job(start, server):
     endless.app.url = server.url
     old = start("--drain-timeout=2", app=endless.__name__)
