@@ -224,7 +224,8 @@ class Watchdog:
         """Tell whether to blame the job for a loop that has missed its tick."""
         if self._loop_ran.is_set():
             return False
-        # Such a job comes due again and again, and busy threads delay the loop too.
+        # A job that was cut short is checked again at each alarm. Busy threads delay
+        # the loop too, so sooner or later it would be blamed for them.
         return not timer.is_cut_short or _job_in(self._loop) is timer
 
     def _cancel(self, timer: _Timer) -> None:
