@@ -78,6 +78,28 @@ class Memory:
         text = self.fields.get(f"began:{name}")
         return json.loads(text) if text else None
 
+    def is_new(self, name: str, kind: str) -> bool:
+        """Whether the step has not ended in an earlier run."""
+        began = self.began(name)
+        if began and began["kind"] != kind:
+            msg = f"the step {name!r} was a {began['kind']}() before: rename it"
+            raise StepError(msg)
+        return f"step:{name}" not in self.fields
+
+    def begin(self, name: str, kind: str, **details: object) -> dict[str, Any]:
+        """Store the start of a wait, and return what its first run stored."""
+        if self.is_new(name, kind) and self.has_max_age:
+            msg = (
+                f"the step {name!r} waits in a queue with max_age_ms, which would drop"
+                " the job: move the task to another queue"
+            )
+            raise StepError(msg)
+        began = {"kind": kind, "at": int(time.time() * 1000), **details}
+        stored: dict[str, Any] = json.loads(
+            self.remember(f"began:{name}", json.dumps(began))
+        )
+        return stored
+
     def write(self, *commands: Command) -> list[Any]:
         after = *keep(self.key), self._extend
         replies = self.send([("MULTI",), *commands, *after, ("EXEC",)])

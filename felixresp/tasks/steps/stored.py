@@ -17,14 +17,10 @@ from felixresp.tasks import hooks
 from felixresp.tasks.codec import Codec
 from felixresp.tasks.connection import in_thread
 from felixresp.tasks.errors import (
-    InvalidStepResult,
-    SerializationError,
     StepError,
     Suspended,
-    seconds,
 )
-from felixresp.tasks.steps import checks, values
-from felixresp.tasks.steps.api import Duration
+from felixresp.tasks.steps import checks, values, waits
 from felixresp.tasks.steps.direct import awaited
 from felixresp.tasks.steps.join import Join
 from felixresp.tasks.steps.memory import Memory
@@ -37,8 +33,6 @@ if TYPE_CHECKING:
     from felixresp.tasks.task import Call
 
 T = TypeVar("T")
-
-_DAY_S = 86_400
 
 
 class StoredSteps:
@@ -110,10 +104,10 @@ class StoredSteps:
             msg = f"the step {name!r} takes a function and its arguments, not a result"
             raise StepError(msg)
         codec = values.codec_of(function, name)
-        with _not_retried():
+        with values.not_retried():
             codec.check_result()
         with self._using() as memory:
-            is_new = self._is_new(memory, name, "step")
+            is_new = memory.is_new(name, "step")
         return codec, "" if is_new else memory.fields[f"step:{name}"]
 
     def _check_claim(self) -> None:
@@ -122,7 +116,7 @@ class StoredSteps:
             memory.check_claim()
 
     def _store(self, name: str, codec: Codec, began_s: float, value: object) -> str:
-        with _not_retried():
+        with values.not_retried():
             record = values.record_of(codec.encode_result(value))
         with self._using(despite_end=True) as memory:
             began = json.dumps({"kind": "step", "at": int(began_s * 1000)})
@@ -160,7 +154,7 @@ class StoredSteps:
                 raise StepError(msg)
         digest = checks.digest_of(calls)
         with self._using() as memory:
-            began = self._begin(memory, name, "gather", count=len(calls), calls=digest)
+            began = memory.begin(name, "gather", count=len(calls), calls=digest)
             if began["calls"] != digest:
                 msg = (
                     f"the step {name!r} has other calls than in an earlier run:"
@@ -170,40 +164,13 @@ class StoredSteps:
             join = Join(self._app, memory, name, calls, held, loop)
             return join.results(began["at"] / 1000, lenient)
 
-    def sleep(self, name: str, duration: Duration) -> None:
+    def sleep(self, name: str, *args: Any) -> None:
         with self._using() as memory:
-            if self._is_new(memory, name, "sleep"):
-                left_s = self._left(memory, name, "sleep", "duration", duration)
-                if left_s > 0:
-                    msg = f"sleeping in {name}"
-                    raise Suspended(msg, left_s, sleep=name)
-                memory.remember(f"step:{name}", "")
+            waits.sleep(memory, name, *args)
 
-    def wait_for(self, name: str, hint: object, timeout: Duration) -> Any:
-        codec = values.codec_for(hint, f"the signal {name!r}")
-        with _not_retried():
-            codec.check_result()
+    def wait_for(self, name: str, *args: Any) -> Any:
         with self._using() as memory:
-            if self._is_new(memory, name, "wait_for"):
-                left_s = self._left(memory, name, "wait_for", "timeout", timeout)
-                (signal,) = memory.write(("HGET", memory.key, f"signal:{name}"))
-                if not signal and left_s > 0:
-                    reason = f"waiting for the signal {name}"
-                    raise Suspended(reason, min(left_s, _DAY_S))
-                memory.remember(f"step:{name}", values.record_of(signal) * bool(signal))
-        if not (record := memory.fields[f"step:{name}"]):
-            msg = f"no signal {name!r} has come within the timeout"
-            raise TimeoutError(msg)
-        return codec.decode_result(json.loads(record))
-
-    def _left(
-        self, memory: Memory, name: str, kind: str, option: str, duration: Duration
-    ) -> float:
-        """Only the first run's duration counts: it may be the time to a deadline."""
-        began = memory.began(name) or self._begin(
-            memory, name, kind, until=(time.time() + seconds(option, duration)) * 1000
-        )
-        return float(began["until"]) / 1000 - time.time()
+            return waits.wait_for(memory, name, *args)
 
     def wait(self, wait: Callable[..., T], name: str, *args: Any) -> T:
         with self._alone(name):
@@ -236,29 +203,6 @@ class StoredSteps:
             raise self._end
         checks.check_name(name, self._names)
         self._names.add(name)
-
-    def _is_new(self, memory: Memory, name: str, kind: str) -> bool:
-        """Whether the step has not ended in an earlier run."""
-        began = memory.began(name)
-        if began and began["kind"] != kind:
-            msg = f"the step {name!r} was a {began['kind']}() before: rename it"
-            raise StepError(msg)
-        return f"step:{name}" not in memory.fields
-
-    def _begin(
-        self, memory: Memory, name: str, kind: str, **details: object
-    ) -> dict[str, Any]:
-        if self._is_new(memory, name, kind) and memory.has_max_age:
-            msg = (
-                f"the step {name!r} waits in a queue with max_age_ms, which would drop"
-                " the job: move the task to another queue"
-            )
-            raise StepError(msg)
-        began = {"kind": kind, "at": int(time.time() * 1000), **details}
-        stored: dict[str, Any] = json.loads(
-            memory.remember(f"began:{name}", json.dumps(began))
-        )
-        return stored
 
     @contextmanager
     def _asking(self) -> Iterator[None]:
@@ -293,11 +237,3 @@ class StoredSteps:
         except Suspended as end:
             self._end = self._end or end
             raise
-
-
-@contextmanager
-def _not_retried() -> Iterator[None]:
-    try:
-        yield
-    except SerializationError as error:
-        raise InvalidStepResult(*error.args) from None

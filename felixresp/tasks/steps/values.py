@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
 from pydantic_core import to_json
 
 from felixresp.tasks.codec import Codec
-from felixresp.tasks.errors import SerializationError
+from felixresp.tasks.errors import InvalidStepResult, SerializationError
 
 
 def codec_of(function: Callable[..., object], name: str) -> Codec:
@@ -54,3 +55,12 @@ def progress_json(value: Any) -> str:
     except (TypeError, ValueError, RecursionError) as error:
         msg = f"progress must be plain JSON: {error}"
         raise SerializationError(msg) from None
+
+
+@contextmanager
+def not_retried() -> Iterator[None]:
+    """Make a SerializationError final: another attempt would meet it again."""
+    try:
+        yield
+    except SerializationError as error:
+        raise InvalidStepResult(*error.args) from None
