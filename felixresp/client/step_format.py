@@ -48,9 +48,11 @@ class Parent(NamedTuple):
     size: int
     # The queues and keys that the parent and its ancestors hold while they wait.
     keys: tuple[tuple[str, str], ...] = ()
+    return_exceptions: bool = False  # The child's failure raises no ChildFailed.
 
     def text(self) -> str:
-        return json.dumps(self if self.keys else self[:-1], separators=(",", ":"))
+        length = 8 if self.return_exceptions else 7 if self.keys else 6
+        return json.dumps(self[:length], separators=(",", ":"))
 
     @classmethod
     def read(cls, text: str) -> Parent | None:
@@ -62,13 +64,24 @@ class Parent(NamedTuple):
         except (ValueError, TypeError, KeyError, RecursionError):
             return None
         is_ours = list(map(type, words[:6])) == [str, str, str, str, int, int]
-        return cls._make([*words[:6], keys]) if is_ours else None
+        return cls._make([*words[:6], keys, words[7:8] == [True]]) if is_ours else None
+
+
+def has_succeeded(record: str | None) -> bool:
+    """Tell from a step's field ``step:NAME``, which may be missing."""
+    return record is not None and not is_error(record)
+
+
+def joins(fields: Mapping[str, str]) -> set[str]:
+    """The names of the joins that have children."""
+    return {one[5:].rpartition(":")[0] for one in fields if one.startswith("sent:")}
 
 
 def open_joins(fields: Mapping[str, str]) -> set[str]:
-    """The names of the joins that have children and have not ended."""
-    sent = (one[5:].rpartition(":")[0] for one in fields if one.startswith("sent:"))
-    return {name for name in sent if f"step:{name}" not in fields}
+    """The joins that keep a hash of outcomes: they wait, or have raised ChildFailed."""
+    return {
+        name for name in joins(fields) if not has_succeeded(fields.get(f"step:{name}"))
+    }
 
 
 def children(fields: Mapping[str, str], step: str) -> Iterator[tuple[int, str, str]]:

@@ -20,6 +20,7 @@ from felixresp.client.round_trips import (
 from felixresp.client.step_format import (
     KEEP_MS,
     Parent,
+    has_succeeded,
     is_error,
     join_key,
     keep,
@@ -56,10 +57,10 @@ def send_reports(reports: Sequence[Report]) -> RoundTrips[None]:
         reads += ("HLEN", key), state
     replies = iter((yield from in_transaction(*commands, *reads))[len(commands) :])
     for job_id, step, size in joins:
-        ended, (entry_id, has_ended) = next(replies), next(replies)
-        if not entry_id or has_ended is not None:
+        ended, (entry_id, stored) = next(replies), next(replies)
+        if not entry_id or has_succeeded(stored):
             yield from ask(("DEL", join_key(stream, job_id, step)))
-        elif ended >= size:
+        elif stored is None and ended >= size:  # Not after a handled ChildFailed.
             yield from _wake_parent(stream, job_id, step, size, entry_id)
 
 

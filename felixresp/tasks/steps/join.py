@@ -53,11 +53,13 @@ class Join:
         """``held`` is for ``Parent.keys``, and ``loop`` for async enqueue hooks."""
         self._app, self._memory, self._name = app, memory, name
         self._calls, self._held, self._loop = calls, held, loop
+        self._return_exceptions = False
         self._key = join_key(memory.stream, memory.job_id, name)
 
     def results(self, began_s: float, return_exceptions: bool) -> list[Any]:
         """Raises Suspended until every child has ended."""
         memory, name = self._memory, self._name
+        self._return_exceptions = return_exceptions
         pages = [f"results:{name}:{at}" for at in range(0, len(self._calls), _PAGE)]
         if f"step:{name}" not in memory.fields:
             records = self._collect(time.time() - began_s)
@@ -249,14 +251,18 @@ class Join:
     def _message(self, at: int) -> Message:
         memory, message = self._memory, self._calls[at].message
         own = memory.stream, memory.job_id, memory.entry_id
-        parent = Parent(*own, self._name, at, len(self._calls), self._held).text()
+        place = self._name, at, len(self._calls)
+        parent = Parent(*own, *place, self._held, self._return_exceptions).text()
         headers = dict(message.headers)
         return replace(message, id=self._child_id(at), parent=parent, headers=headers)
 
     def _child_id(self, at: int) -> str:
         """The same in every run. It begins with the time of the parent's ID."""
         parent = self._memory.job_id
-        text = json.dumps([self._memory.stream, parent, self._name, at]).encode()
+        parts = [self._memory.stream, parent, self._name, at]
+        if restart := self._memory.fields.get("restart"):  # A redrive from the start.
+            parts.append(restart)
+        text = json.dumps(parts).encode()
         return f"{time_of(parent):012x}{blake2b(text, digest_size=10).hexdigest()}"
 
 
