@@ -11,7 +11,7 @@ from felixresp.client.round_trips import Command
 
 class Retry(Exception):
     """Raise this in a task to retry its job after so many seconds, or else after the
-    usual backoff. The attempt counts."""
+    usual backoff. The attempt counts. In a handler, it forgets the step's failure."""
 
     def __init__(self, after: float | timedelta | None = None) -> None:
         super().__init__(after)
@@ -39,7 +39,7 @@ class JobCancelled(JobFailed):
 
 
 class ChildFailed(JobFailed):
-    """Why a parent is a dead letter. Its task cannot catch this."""
+    """``call`` and ``gather`` raise this if a child is a dead letter."""
 
 
 class StepError(Exception):
@@ -63,7 +63,7 @@ class Suspended(BaseException):
     is_cancelled: bool = False  # The job will not run again.
     # Makes the job a dead letter instead. ``writes`` go with that, provided that
     # ``reads`` still have these ``replies``.
-    error: ChildFailed | None = None
+    error: Exception | None = None
     reads: Sequence[Command] = ()
     replies: Sequence[object] = ()
     writes: Sequence[Command] = ()

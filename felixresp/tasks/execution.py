@@ -1,7 +1,7 @@
 """One attempt of a job: call its task, and choose the commands that settle it.
 
-The worker and the test helper share every decision. Only steps, and the check for a
-cancel before hooks, talk to the server.
+The worker and the test helper share every decision. Only steps, the count of attempts,
+and the check for a cancel before hooks talk to the server.
 """
 
 from __future__ import annotations
@@ -56,6 +56,7 @@ from felixresp.tasks.message import Message, TaskContext
 from felixresp.tasks.queues import name_fields
 from felixresp.tasks.retries import Backoff
 from felixresp.tasks.steps import values
+from felixresp.tasks.steps.attempts import AttemptCount
 from felixresp.tasks.steps.stored import StoredSteps
 from felixresp.worker import CLAIM_MS
 from felixresp.worker.consumer import Entry, nack_command
@@ -123,7 +124,7 @@ async def cancellable(work: Awaitable[object]) -> object:
     """For a plain task that runs an event loop of its own: a timeout or a shutdown
     cancels ``work`` before it kills the process."""
     run = _plain_run.get()
-    run.inner = asyncio.current_task()
+    run.inner = run.steps.main = asyncio.current_task()
     if run.on_inner_loop:
         run.on_inner_loop(run)
     try:
@@ -157,6 +158,14 @@ def is_cancelled() -> bool:
     return run is not None and run.is_cancelled
 
 
+def gives_up(error: BaseException) -> bool:
+    """In a plain task: tell whether this error makes its job a dead letter."""
+    run = _plain_run.get()
+    with untimed():
+        run.attempts.load()
+    return run.gives_up(Failure(error))
+
+
 def release_cancelled(stream: str, receipt: str) -> Command:
     """Return the nack that frees a cancelled job's key. It is neither a success nor a
     failure, and with RETRYCOUNT the run still counts for the rates."""
@@ -164,9 +173,15 @@ def release_cancelled(stream: str, receipt: str) -> Command:
 
 
 def ending_at_waits() -> AbstractContextManager[None]:
-    """In a plain task that wraps the user's: see ``StoredSteps.__enter__``."""
+    """In a plain task that wraps the user's: see ``StoredSteps.__exit__``."""
     run = _plain_run.get(None)
     return run.steps if run else nullcontext()
+
+
+async def _briefly(ask: Callable[[], None]) -> None:
+    """Call this in a thread, or give up: in an outage, steps may have all threads."""
+    with suppress(TimeoutError, asyncio.CancelledError):
+        await asyncio.wait_for(in_thread(ask), _CHECK_S)
 
 
 class Run:
@@ -195,7 +210,8 @@ class Run:
         self._app = app
         self._error = error
         self._checked_at = 0 if error else time.monotonic()  # For a cancel.
-        self.steps = StoredSteps(app, delivery, self.message)
+        self.steps = StoredSteps(app, delivery, self.message, shutdown)
+        self.attempts = AttemptCount(self.steps.state)
         self._job = TaskContext(
             self.message.id,
             delivery.attempt,
@@ -234,7 +250,7 @@ class Run:
         self._checked_at = time.monotonic()
 
     def is_untimed(self, now: float) -> bool:
-        asked_at = min(self.steps.asked_at, default=now)
+        asked_at = min(self.steps.state.asked_at, default=now)
         return now < self.untimed_until or now - asked_at > _ANSWER_S
 
     def call(self, loop: hooks.Loop = None) -> Settlement:
@@ -268,9 +284,7 @@ class Run:
                     settlement = self._run_again(wait)
             failure_hooks = self._failure_hooks(settlement)
             if failure_hooks and self.needs_cancel_check:
-                # In an outage, the steps of other jobs may have taken all threads.
-                with suppress(TimeoutError, asyncio.CancelledError):
-                    await asyncio.wait_for(in_thread(self.check_for_cancel), _CHECK_S)
+                await _briefly(self.check_for_cancel)
                 if self.knows_of_cancel:
                     return self._cancelled()
             for hook in failure_hooks:
@@ -298,6 +312,9 @@ class Run:
         except Suspended as wait:  # From a step of a hook.
             return wait
         except BaseException as error:
+            if not self.attempts.is_known:
+                self.untimed_until = time.monotonic() + _SPARE_S
+                self.attempts.load()
             return self._failed(error)
 
     async def _aattempt(self) -> Settlement | Suspended:
@@ -308,7 +325,7 @@ class Run:
                     await hooks.aenter(stack, self._app.run_hooks, self.message)
                     if self._error:
                         raise self._error
-                    with self.steps:
+                    async with self.steps:
                         value = await self.task.func(*self._args, **self._kwargs)
                 except Suspended as wait:
                     return wait
@@ -319,13 +336,18 @@ class Run:
         except Suspended as wait:
             return wait
         except BaseException as error:
-            return self._failed(self.explained(error))
+            explained = self.explained(error)
+            if not (self.attempts.is_known or self.is_interrupted):
+                self.untimed_until = time.monotonic() + _SPARE_S
+                await _briefly(self.attempts.load)
+            return self._failed(explained)
 
     def _suspend(self, wait: Suspended) -> Settlement:
         """This cannot be left to the commands: it needs WATCH."""
         self.untimed_until = time.monotonic() + _SPARE_S
-        memory, dead = self.steps.memory, wait.error and self._dead(Failure(wait.error))
-        if not (memory and (dead or wait.delay_s)):  # The claim is lost.
+        memory = self.steps.state.memory
+        dead = wait.error and self._dead(Failure(wait.error))
+        if not (memory and (dead or wait.delay_s)):  # It is given back, or lost.
             return self._run_again(wait)
         try:
             if not dead:
@@ -390,20 +412,25 @@ class Run:
         details = self.message, failure.error, outcome == "retry"
         return [partial(hook, *details) for hook in self._app.failure_hooks]
 
+    def gives_up(self, failure: Failure) -> bool:
+        assert self.task is not None
+        if self.steps.failures and self.steps.failures.is_final:
+            return True
+        return self.task.gives_up(failure, self.attempts.counted)
+
     def _failed(self, error: BaseException) -> Settlement:
         """Apply the retry policy. No hook replaces the error of a killed attempt."""
         assert self.task is not None
         if self._error:
             error = self._error.with_traceback(None)
-        failure, attempt = Failure(error), self.delivery.attempt
-        if self.task.gives_up(failure, attempt):
+        failure = Failure(error)
+        if self.gives_up(failure):
             return self._dead(failure)
         delay_s = error.after if isinstance(error, Retry) else None
         if delay_s is None:
-            delay_s = self._backoff(self.task, attempt)
-        return Settlement(
-            "retry", [self.nack("FAIL", failure, delay_s)], failure, delay_s
-        )
+            delay_s = self._backoff(self.task, self.attempts.counted)
+        commands = [*self.steps.retrying(), self.nack("FAIL", failure, delay_s)]
+        return Settlement("retry", commands, failure, delay_s)
 
     def _check(self) -> Settlement | None:
         message, task = self.message, self.task
@@ -425,9 +452,19 @@ class Run:
         if task is None:
             return self._unknown(time.time() - enqueued_ms / 1000)
         if 0 < task.max_attempts < self.delivery.attempt:
-            lost = WorkerLost("the worker died or lost its claim in the last attempt")
-            return self._dead(Failure(lost), "RETRYCOUNT", task.max_attempts)
+            self.attempts.load()
+            if task.max_attempts < self.attempts.counted:
+                return self._out_of_attempts(task)
         return None if self._error else self._decode(task)
+
+    def _out_of_attempts(self, task: Task[..., Any]) -> Settlement:
+        delivery, attempts = self.delivery, self.attempts
+        if not attempts.is_known:  # The server does not answer.
+            claim = delivery.stream, GROUP, "SILENT", delivery.receipt
+            return Settlement("postponed", [nack_command(*claim, "DELAY", _RETRY_MS)])
+        lost = WorkerLost("the worker died or lost its claim in the last attempt")
+        used = delivery.attempt - attempts.counted + task.max_attempts
+        return self._dead(Failure(lost), "RETRYCOUNT", used)
 
     def _decode(self, task: Task[..., Any]) -> Settlement | None:
         message = self.message
@@ -477,7 +514,7 @@ class Run:
         except SerializationError as error:  # A retry would repeat the task's effects.
             return self._dead(Failure(error.with_traceback(None)))
         report = parent and Report(parent, values.record_of(text))
-        if (memory := self.steps.memory) and "progress" in memory.fields:
+        if (memory := self.steps.state.memory) and "progress" in memory.fields:
             text += f',"progress":{memory.fields["progress"]}'
         stream, ttl_s = self.delivery.stream, self._result_ttl_s
         result = store_success(

@@ -19,6 +19,8 @@ from felixresp.tasks.steps.direct import DirectSteps
 if TYPE_CHECKING:
     from felixresp.tasks.steps.stored import StoredSteps
 
+PRIORITY_MAX = 100
+
 
 def new_job_id() -> str:
     return job_id_at(time.time_ns() // 1_000_000)
@@ -95,7 +97,7 @@ def _headers(text: str) -> dict[str, str]:
     return {name: value for name, value in pairs if isinstance(value, str)}
 
 
-_current: ContextVar[TaskContext] = ContextVar("felixresp.tasks.current_job")
+running_job: ContextVar[TaskContext] = ContextVar("felixresp.tasks.current_job")
 
 
 @dataclass(slots=True)
@@ -118,7 +120,7 @@ class TaskContext(StepMethods):
     _token: object = field(default=None, init=False, repr=False, compare=False)
 
     def __enter__(self) -> TaskContext:
-        self._token = _current.set(self)
+        self._token = running_job.set(self)
         return self
 
     def __exit__(
@@ -127,9 +129,9 @@ class TaskContext(StepMethods):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        _current.reset(self._token)  # type: ignore[arg-type]
+        running_job.reset(self._token)  # type: ignore[arg-type]
 
 
 def current_job() -> TaskContext:
     """The calling task's job. A task that was called directly is in its attempt 1."""
-    return _current.get(None) or TaskContext()
+    return running_job.get(None) or TaskContext()

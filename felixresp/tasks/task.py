@@ -12,7 +12,7 @@ from felixresp.tasks.codec import Codec
 from felixresp.tasks.connection import in_thread
 from felixresp.tasks.errors import Retry, StepError
 from felixresp.tasks.job import Job
-from felixresp.tasks.message import Message
+from felixresp.tasks.message import PRIORITY_MAX, Message
 from felixresp.tasks.outbox import drivers, table
 from felixresp.tasks.queues import DUE_MS_MAX, DUE_MS_MIN, Queue
 from felixresp.worker.failures import ExceptionTypes, Failure
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
 
-_PRIORITY_MAX = 100
 _KEPT = "__module__", "__name__", "__qualname__", "__doc__"
 
 
@@ -72,7 +71,7 @@ class Task(Generic[P, R_co]):
         def __wrapped__(self) -> Callable[P, Any]: ...
 
     def __post_init__(self) -> None:
-        if not (isinstance(self.priority, int) and abs(self.priority) <= _PRIORITY_MAX):
+        if not (isinstance(self.priority, int) and abs(self.priority) <= PRIORITY_MAX):
             msg = f"priority is {self.priority!r}: pass a whole number from -100 to 100"
             raise ValueError(msg)
         if self.unique_per not in ("queue", "task"):

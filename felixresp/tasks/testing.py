@@ -119,7 +119,9 @@ class InlineWorker:
                 msg = f"jobs are left after {limit} attempts: does a task loop?"
                 raise RuntimeError(msg)
             if delivery:
-                yield Run(self._app, delivery, self.shutdown)
+                run = Run(self._app, delivery, self.shutdown)
+                run.steps.shutdown = Event()  # No other worker would take the job.
+                yield run
 
     def _relay(self) -> int:
         move = partial(move_once, self._app)
@@ -152,6 +154,7 @@ class InlineWorker:
         if settlement.outcome == "postponed" and error:  # No other worker will come.
             raise error
         if settlement.outcome == "retry" and settlement.failure:
+            raise_first_error(self._app.server.send(settlement.commands[:-1]))
             # The claim stays until the retry is due, and holds the job's key meanwhile.
             nack = run.nack("FAIL", settlement.failure, delay_s=0)
             self._after(settlement.delay_s, partial(self._app.server.call, *nack))

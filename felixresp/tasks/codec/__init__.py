@@ -70,6 +70,17 @@ class Codec:
             _mark_unset(call, _parse("unset", unset, list))
         return listed, named
 
+    def by_parameter(self, args: str, kwargs: str) -> dict[str, Any]:
+        """Return a call as JSON data that is the same in every process, as sets are
+        sorted. Values of ``*args`` have their positions as names."""
+        listed, named = self.decode_call(args, kwargs)
+        names, _ = self._parameters(len(listed), tuple(named))
+        for at, (name, value) in enumerate(zip(names, listed, strict=False)):
+            kind = self._signature.parameters[name].kind
+            named[str(at) if kind is inspect.Parameter.VAR_POSITIONAL else name] = value
+        data: dict[str, Any] = values.as_input(named, ())
+        return data
+
     def check_result(self) -> None:
         """Refuse a return annotation that no result could meet."""
         self._type(_RESULT)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, ParamSpec, TypeVar, overload
 
 from felixresp.tasks.errors import JobFailed, StepError
 
@@ -17,6 +17,11 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 Duration = float | timedelta
+
+
+class JoinOptions(NamedTuple):
+    return_exceptions: bool = False
+    is_single: bool = False  # From ``call``: no result can go to the wrong item.
 
 
 class StepMethods:
@@ -49,10 +54,13 @@ class StepMethods:
 
     def call(self, name: str, call: Call[R]) -> R:
         """Enqueue a call from ``task.prepare()``, and wait for its result."""
-        return self.gather(name, [call])[0]
+        value: R = self._steps.gather(name, [call], JoinOptions(is_single=True))[0]
+        return value
 
     async def acall(self, name: str, call: Call[R]) -> R:
-        return (await self.agather(name, [call]))[0]
+        options = JoinOptions(is_single=True)
+        value: R = (await self._steps.agather(name, [call], options))[0]
+        return value
 
     @overload
     def gather(
@@ -70,8 +78,8 @@ class StepMethods:
         self, name: str, calls: Iterable[Call[Any]], *, return_exceptions: bool = False
     ) -> list[Any]:
         """Enqueue the calls, and wait for their results. If some are dead letters, this
-        job becomes one too, or else each is a JobFailed in the list."""
-        return self._steps.gather(name, calls, return_exceptions)
+        raises ChildFailed, or else each is a JobFailed in the list."""
+        return self._steps.gather(name, calls, JoinOptions(return_exceptions))
 
     @overload
     async def agather(
@@ -88,7 +96,7 @@ class StepMethods:
     async def agather(
         self, name: str, calls: Iterable[Call[Any]], *, return_exceptions: bool = False
     ) -> list[Any]:
-        return await self._steps.agather(name, calls, return_exceptions)
+        return await self._steps.agather(name, calls, JoinOptions(return_exceptions))
 
     def sleep(self, name: str, duration: Duration) -> None:
         """Wait, counting from the first time that this step was reached."""

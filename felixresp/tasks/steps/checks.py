@@ -1,10 +1,8 @@
-"""Refuse steps that could never end, or that differ from those of an earlier run."""
+"""Refuse steps that are malformed, or could never end."""
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Iterable
-from hashlib import blake2b
 from typing import TYPE_CHECKING, Any
 
 from felixresp.tasks.errors import StepError
@@ -31,6 +29,12 @@ def check_name(name: str, used: Collection[str]) -> None:
     else:
         return
     raise StepError(msg)
+
+
+def check_function(name: str, function: object) -> None:
+    if not callable(function):
+        msg = f"the step {name!r} takes a function and its arguments, not a result"
+        raise StepError(msg)
 
 
 def checked_calls(
@@ -61,25 +65,3 @@ def checked_calls(
             raise StepError(msg)
         listed.append(call)
     return listed
-
-
-def digest_of(calls: Iterable[Call[Any]]) -> str:
-    """Of the tasks and their arguments. The order within an argument does not count,
-    since that of a set differs between processes."""
-    digest = blake2b(digest_size=8)
-    for call in calls:
-        one = call.message
-        args = [_unordered(value) for value in json.loads(one.args)]
-        text = f"{one.task!r}{args}{_unordered(json.loads(one.kwargs))}"
-        digest.update(text.encode(errors="backslashreplace"))
-    return digest.hexdigest()
-
-
-def _unordered(value: object) -> str:
-    if isinstance(value, dict):
-        parts = [f"{key!r}:{_unordered(item)}" for key, item in value.items()]
-    elif isinstance(value, list):
-        parts = list(map(_unordered, value))
-    else:
-        return repr(value)
-    return f"[{','.join(sorted(parts))}]"

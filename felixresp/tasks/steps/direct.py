@@ -4,30 +4,37 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import threading
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from felixresp.tasks.errors import JobFailed, seconds
-from felixresp.tasks.steps.api import Duration
+from felixresp.tasks.steps.api import Duration, JoinOptions
 from felixresp.tasks.steps.checks import checked_calls
 from felixresp.tasks.steps.values import progress_json
-from felixresp.worker.failures import Failure
+from felixresp.worker.failures import Failure, warn
 
 if TYPE_CHECKING:
     from felixresp.tasks.task import Call
 
 
 class DirectSteps:
-    def step(self, _: str, function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+    warns_in_threads = False  # A worker sets this. It is cleared by the first warning.
+
+    def step(
+        self, name: str, function: Callable[..., Any], args: Any, kwargs: Any
+    ) -> Any:
+        _warn_in_a_thread(name)
         return function(*args, **kwargs)
 
     async def astep(
-        self, _: str, function: Callable[..., Any], args: Any, kwargs: Any
+        self, name: str, function: Callable[..., Any], args: Any, kwargs: Any
     ) -> Any:
+        _warn_in_a_thread(name)
         return await awaited(function(*args, **kwargs))
 
     def gather(
-        self, name: str, calls: Iterable[Call[Any]], return_exceptions: bool
+        self, name: str, calls: Iterable[Call[Any]], options: JoinOptions
     ) -> list[Any]:
         results = []
         for call in checked_calls(name, calls):
@@ -37,18 +44,18 @@ class DirectSteps:
                     asyncio.run(value) if inspect.iscoroutine(value) else value
                 )
             except Exception as error:
-                results.append(_failed(error, return_exceptions))
+                results.append(_failed(error, options.return_exceptions))
         return results
 
     async def agather(
-        self, name: str, calls: Iterable[Call[Any]], return_exceptions: bool
+        self, name: str, calls: Iterable[Call[Any]], options: JoinOptions
     ) -> list[Any]:
         results = []
         for call in checked_calls(name, calls):
             try:
                 results.append(await awaited(await asyncio.to_thread(_call, call)))
             except Exception as error:
-                results.append(_failed(error, return_exceptions))
+                results.append(_failed(error, options.return_exceptions))
         return results
 
     def sleep(self, _: str, duration: Duration) -> None:
@@ -69,6 +76,20 @@ class DirectSteps:
         return function(*args)
 
     in_thread = await_
+
+    def started(self, _: object) -> None:
+        """Do nothing: no failure is tracked."""
+
+
+def _warn_in_a_thread(name: str) -> None:
+    is_main = threading.current_thread() is threading.main_thread()
+    if DirectSteps.warns_in_threads and not is_main:
+        DirectSteps.warns_in_threads = False
+        warn(
+            "the step %r is not stored, since its thread has no job: use a"
+            " ThreadPoolExecutor, or pass current_job() to the thread",
+            name,
+        )
 
 
 async def awaited(value: Any) -> Any:

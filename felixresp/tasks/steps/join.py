@@ -1,73 +1,64 @@
-"""A parent's side of a join: enqueue the children, and collect their outcomes."""
+"""A parent's side of a join: collect the outcomes of its children."""
 
 from __future__ import annotations
 
 import json
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
-from dataclasses import replace
-from hashlib import blake2b
 from typing import TYPE_CHECKING, Any
 
 from felixresp.client.cancelling import UNFINISHED, read_jobs
-from felixresp.client.partitions import partition_for
 from felixresp.client.round_trips import Command, ask
 from felixresp.client.step_format import (
     KEEP_MS,
-    SENT_BATCH,
-    Parent,
     children,
     error_record,
     is_error,
     join_key,
+    keep,
 )
-from felixresp.job_format import GROUP, result_key, time_of
-from felixresp.tasks import hooks, producer
+from felixresp.job_format import GROUP, result_key
 from felixresp.tasks.errors import ChildFailed, JobFailed, Suspended
-from felixresp.tasks.message import Message
+from felixresp.tasks.steps import attempts
+from felixresp.tasks.steps.api import JoinOptions
+from felixresp.tasks.steps.children import Children
+from felixresp.tasks.steps.failures.records import exception_of
+from felixresp.tasks.steps.matching import begin_join
 from felixresp.tasks.steps.memory import Memory
-from felixresp.worker.client import is_full
 from felixresp.worker.failures import warn
 
 if TYPE_CHECKING:
-    from felixresp.tasks.app import App
-    from felixresp.tasks.task import Call
+    pass
 
 _PAGE = 1000  # Outcomes in one command.
 # A parent looks for vanished children after as long as it has waited.
 _LOOK_MIN_S, _LOOK_MAX_S = 10, 3600
-_PRODUCERS = 256  # The server remembers the last 100 jobs of each.
+_MOVED = "{}"  # Stands for an outcome that is in the job's own hash now.
 
 
 class Join:
-    def __init__(
-        self,
-        app: App,
-        memory: Memory,
-        name: str,
-        calls: list[Call[Any]],
-        held: tuple[tuple[str, str], ...],
-        loop: hooks.Loop,
-    ) -> None:
-        """``held`` is for ``Parent.keys``, and ``loop`` for async enqueue hooks."""
-        self._app, self._memory, self._name = app, memory, name
-        self._calls, self._held, self._loop = calls, held, loop
-        self._return_exceptions = False
+    def __init__(self, memory: Memory, name: str, children: Children) -> None:
+        self._memory, self._name = memory, name
+        self._children, self._calls = children, children.calls
         self._key = join_key(memory.stream, memory.job_id, name)
+        self._failures: dict[int, str] = {}  # The records behind a new ChildFailed.
+        self._waited_s = 0.0
 
-    def results(self, began_s: float, return_exceptions: bool) -> list[Any]:
-        """Raises Suspended until every child has ended."""
+    def results(self, options: JoinOptions) -> list[Any]:
+        """Return the results. Raises Suspended until every child has ended, and then
+        perhaps ChildFailed."""
         memory, name = self._memory, self._name
-        self._return_exceptions = return_exceptions
+        began_s = begin_join(memory, name, self._calls, is_single=options.is_single)
+        self._waited_s = time.time() - began_s
+        self._children.return_exceptions = options.return_exceptions
         pages = [f"results:{name}:{at}" for at in range(0, len(self._calls), _PAGE)]
-        if f"step:{name}" not in memory.fields:
-            records = self._collect(time.time() - began_s)
-            if not return_exceptions:
+        if (record := memory.fields.get(f"step:{name}")) is None:
+            records = self._collect(self._waited_s)
+            if not options.return_exceptions:
                 self._raise_failures(records)
-            for field, page in zip(pages, _pages(records), strict=True):
-                memory.remember(field, f"[{','.join(page)}]")
-            memory.remember(f"step:{name}", "", ("DEL", self._key))
+            self._move(records, pages)
+        elif is_error(record):
+            raise exception_of(name, json.loads(record))
         stored = (one for field in pages for one in json.loads(memory.fields[field]))
         return [
             JobFailed(one["error"])
@@ -89,7 +80,9 @@ class Join:
         elif len(known) == count:
             self._look_after(known, waited_s, retry=False)
         enqueued = {at for at, _, _ in children(memory.fields, self._name)}
-        self._enqueue([at for at in range(count) if at not in enqueued], waited_s)
+        self._children.enqueue(
+            [at for at in range(count) if at not in enqueued], waited_s
+        )
         (ended,) = memory.run(ask(("HLEN", self._key)))
         if ended >= count:
             records = self._read(range(count))
@@ -106,11 +99,24 @@ class Join:
         reads = (ask(("HMGET", self._key, *page)) for page in _pages(positions))
         return [record for read in reads for record in self._memory.run(read)[0]]
 
+    def _move(self, records: list[str], pages: list[str]) -> None:
+        """End the join. Each page of outcomes leaves its hash as it enters the job's,
+        so that they never take the memory twice."""
+        memory = self._memory
+        for field, positions in zip(pages, _pages(range(len(records))), strict=True):
+            text = f"[{','.join(records[at] for at in positions)}]"
+            moved = [word for at in positions for word in (at, _MOVED)]
+            memory.remember(field, text, ("HSET", self._key, *moved), *keep(self._key))
+        progress = attempts.note_success(memory, self._name)
+        memory.remember(f"step:{self._name}", "", ("DEL", self._key), *progress)
+
+    # --- failed children
+
     def _raise_failures(self, records: list[str]) -> None:
-        """Forget them, so that the join is complete when the last has been redriven."""
         if not (failed := _failed(records)):
             return
-        task, child = self._calls[failed[0]].message.task, self._child_id(failed[0])
+        task = self._calls[failed[0]].message.task
+        child = self._children.child_id(failed[0])
         text = json.loads(records[failed[0]])["error"]
         first, _, trace = text.partition("\n")
         error = ChildFailed(
@@ -119,16 +125,45 @@ class Join:
         )
         if trace:
             error.add_note(trace)
-        flag = "HSET", self._memory.key, f"failed:{self._name}", 1
-        msg = f"waiting for {self._name}"
-        raise Suspended(
-            msg,
+        self._failures = {at: records[at] for at in failed}
+        raise error
+
+    def confirm_failure(self) -> None:
+        """Raise Suspended if a failed child has been redriven: it may still succeed, so
+        its parent must not undo anything yet."""
+        sent = children(self._memory.fields, self._name)
+        places = [(stream, id_) for at, stream, id_ in sent if at in self._failures]
+        reason = f"waiting for {self._name}: a failed child runs again"
+        for page in _pages(places):
+            jobs = self._memory.run(read_jobs(list(page)))
+            if any(job.get("state") in UNFINISHED for job in jobs):
+                # No wake-up comes if it has only reported, and is yet to be settled.
+                delay_s = min(max(self._waited_s / 10, 0.1), _LOOK_MIN_S)
+                raise Suspended(reason, delay_s, keys=[self._key])
+        if self._read(list(self._failures)) != list(self._failures.values()):
+            raise Suspended(reason)
+
+    def dead_letter(self, error: Exception) -> Suspended:
+        """Return the end of a run that has not handled its ChildFailed."""
+        pages = list(_pages(list(self._failures)))
+        return Suspended(
+            f"waiting for {self._name}",
             error=error,
             keys=[self._key],
-            reads=[("HMGET", self._key, *page) for page in _pages(failed)],
-            replies=[[records[at] for at in page] for page in _pages(failed)],
-            writes=[flag, *self._forgetting(failed)],
+            reads=[("HMGET", self._key, *page) for page in pages],
+            replies=[[self._failures[at] for at in page] for page in pages],
+            writes=self._reopening(list(self._failures)),
         )
+
+    def retrying(self) -> list[Command]:
+        """Return the commands after which the next run retries the failed children."""
+        return self._reopening(_failed(self._read(range(len(self._calls)))))
+
+    def _reopening(self, failed: list[int]) -> list[Command]:
+        """Forget the failures, so that the join is complete when the last of these
+        children has been redriven."""
+        flag = "HSET", self._memory.key, f"failed:{self._name}", 1
+        return [flag, *self._forgetting(failed)]
 
     def _forgetting(self, positions: list[int]) -> list[Command]:
         return [("HDEL", self._key, *page) for page in _pages(positions)]
@@ -168,7 +203,9 @@ class Join:
         """``over`` tells for each whether it is a dead letter."""
         memory = self._memory
         # A worker of 0.3.0 does not report, but it stores a result.
-        keys = {at: result_key(places[at][0], self._child_id(at)) for at in over}
+        keys = {
+            at: result_key(places[at][0], self._children.child_id(at)) for at in over
+        }
         results = memory.run(ask(*(("GET", key) for key in keys.values())))
         writes: list[Command] = []
         redrives: list[Command] = []
@@ -192,78 +229,7 @@ class Join:
                 redrives.append(("DEL", keys[at]))  # It may say CANCELLED.
         memory.write(*writes, ("PEXPIRE", self._key, KEEP_MS))
         memory.run(ask(*redrives))
-        self._enqueue(list(again), 0, again)
-
-    # --- enqueueing
-
-    def _enqueue(
-        self, positions: list[int], waited_s: float, old: dict[int, str] | None = None
-    ) -> None:
-        """``old`` has the entry IDs that these children had before."""
-        batches: dict[int, list[int]] = {}
-        for at in positions:
-            batches.setdefault(at - at % SENT_BATCH, []).append(at)
-        for start, batch in batches.items():
-            field = f"sent:{self._name}:{start}"
-            size = min(SENT_BATCH, len(self._calls) - start)
-            sent = json.loads(self._memory.fields.get(field, "[]")) or [None] * size
-            full = ""
-            for at, (stream, reply) in self._add(batch, old or {}).items():
-                if str(reply).startswith("FULL"):
-                    full = f"{stream} is at its max_backlog"
-                elif is_full(reply):
-                    full = f"the server has no memory for more jobs in {stream}"
-                elif isinstance(reply, Exception):
-                    with producer.explained(self._calls[at].task.queue):
-                        raise reply
-                sent[at - start] = [stream, reply] if isinstance(reply, str) else None
-            self._memory.store(field, json.dumps(sent, separators=(",", ":")))
-            if full:  # To wait here would take a slot from the jobs that make room.
-                reason = f"waiting for {self._name}: {full}"
-                delay_s = min(max(waited_s / 10, 1), _LOOK_MIN_S)
-                raise Suspended(reason, delay_s, keys=[self._key], is_backpressure=True)
-
-    def _add(self, batch: list[int], old: dict[int, str]) -> dict[int, tuple[str, Any]]:
-        """Return each child's stream, and the reply of its XADD."""
-        adds: dict[int, Command] = {}
-        with ExitStack() as stack:
-            for at in batch:
-                message, queue = self._message(at), self._calls[at].task.queue
-                hooks.enter(stack, self._app.enqueue_hooks, message, self._loop)
-                together = message.key or message.id  # The same in a resend.
-                stream = partition_for(queue.name, queue.partitions, together)
-                name = f"steps:{int(message.id[-4:], 16) % _PRODUCERS}"
-                once = f"{message.id}:{self._memory.entry_id}:{old.get(at, '')}"
-                add = "XADD", stream, "NOMKSTREAM", "IDMP", name, once, "*"
-                adds[at] = *add, *message.fields()
-            order = sorted(adds, key=lambda at: adds[at][1])  # A commit for each shard.
-            commands = [adds[at] for at in order]
-            while None in (replies := self._memory.send(commands, needs_room=False)):
-                pairs = zip(order, replies, strict=True)
-                missing = {str(adds[at][1]): at for at, one in pairs if one is None}
-                for stream, at in missing.items():
-                    producer.set_up(
-                        self._app.server, self._calls[at].task.queue, stream
-                    )
-        pairs = zip(order, replies, strict=True)
-        return {at: (str(adds[at][1]), reply) for at, reply in pairs}
-
-    def _message(self, at: int) -> Message:
-        memory, message = self._memory, self._calls[at].message
-        own = memory.stream, memory.job_id, memory.entry_id
-        place = self._name, at, len(self._calls)
-        parent = Parent(*own, *place, self._held, self._return_exceptions).text()
-        headers = dict(message.headers)
-        return replace(message, id=self._child_id(at), parent=parent, headers=headers)
-
-    def _child_id(self, at: int) -> str:
-        """The same in every run. It begins with the time of the parent's ID."""
-        parent = self._memory.job_id
-        parts = [self._memory.stream, parent, self._name, at]
-        if restart := self._memory.fields.get("restart"):  # A redrive from the start.
-            parts.append(restart)
-        text = json.dumps(parts).encode()
-        return f"{time_of(parent):012x}{blake2b(text, digest_size=10).hexdigest()}"
+        self._children.enqueue(list(again), 0, again)
 
 
 def _failed(records: list[str]) -> list[int]:

@@ -49,7 +49,7 @@ class Memory:
         asking: Callable[[], AbstractContextManager[None]],
     ) -> None:
         self.stream, self.entry_id = delivery.stream, delivery.entry_id
-        self.job_id = job_id
+        self.job_id, self.attempt = job_id, delivery.attempt
         self.key = steps_key(self.stream, job_id)
         self.fields: dict[str, str] = {}
         self._pool, self._delivery, self._asking = pool, delivery, asking
@@ -67,8 +67,14 @@ class Memory:
         """The first value wins, also between two runs of the job."""
         if field not in self.fields:
             first = ("HSETNX", self.key, field, text), ("HGET", self.key, field)
-            self.fields[field] = self.write(*first, *more)[1]
+            self.fields[field] = self.write(*more, *first)[-1]
         return self.fields[field]
+
+    def end_step(self, name: str, record: str, began_s: float, *more: Command) -> str:
+        """Store a step's outcome, and return the first that was stored."""
+        began = json.dumps({"kind": "step", "at": int(began_s * 1000)})
+        note = "HSETNX", self.key, f"began:{name}", began
+        return self.remember(f"step:{name}", record, note, *more)
 
     def store(self, field: str, text: str) -> None:
         self.fields[field] = text  # First, for the children of a cancelled job.

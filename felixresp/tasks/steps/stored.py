@@ -4,26 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from felixresp.client.round_trips import Command
-from felixresp.client.step_format import Parent, join_key, open_joins
+from felixresp.client.step_format import is_error, join_key, open_joins
 from felixresp.tasks import hooks
 from felixresp.tasks.codec import Codec
-from felixresp.tasks.connection import in_thread
-from felixresp.tasks.errors import (
-    StepError,
-    Suspended,
-)
-from felixresp.tasks.steps import checks, values, waits
+from felixresp.tasks.errors import ChildFailed, StepError, Suspended
+from felixresp.tasks.steps import attempts, checks, concurrency, values, waits
+from felixresp.tasks.steps.api import JoinOptions
+from felixresp.tasks.steps.children import Children
+from felixresp.tasks.steps.concurrency import Caller, is_in_step
 from felixresp.tasks.steps.direct import awaited
+from felixresp.tasks.steps.failures.cleanup import is_cleanup
+from felixresp.tasks.steps.failures.handling import FailureHandling, ends_the_run
+from felixresp.tasks.steps.failures.records import exception_of
+from felixresp.tasks.steps.failures.tracker import StepFailure
 from felixresp.tasks.steps.join import Join
-from felixresp.tasks.steps.memory import Memory
+from felixresp.tasks.steps.run_state import RunState
 from felixresp.worker.failures import Failure
 
 if TYPE_CHECKING:
@@ -34,206 +38,283 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+_PAUSE_S = 0.02
+_creating = threading.Lock()
+
 
 class StoredSteps:
-    """Talks to the server only when the task asks for a step."""
+    """Talks to the server only when the task asks for a step. Enter it around the task,
+    with ``async with`` in an event loop."""
 
-    def __init__(self, app: App, delivery: Delivery, message: Message) -> None:
-        self.memory: Memory | None = None
-        self._app, self._delivery, self._message = app, delivery, message
-        self.asked_at: list[float] = []  # When each unanswered request began.
-        self._loading = threading.Lock()
+    def __init__(
+        self, app: App, delivery: Delivery, message: Message, shutdown: threading.Event
+    ) -> None:
+        self.state = RunState(app.server, delivery, message.id)
+        self.failures: FailureHandling | None = None  # Until a step fails.
+        self.main: Caller | None = None  # It runs the task's function, until that ends.
+        self.shutdown = shutdown
+        self.is_timed_out = False
+        self._app, self._message = app, message
         self._names: set[str] = set()
+        self._running: set[str] = set()
         self._wait = ""  # The step that is waiting.
-        self._end: Suspended | StepError | None = None
 
-    # --- the end of the run
+    # --- the start and end of the task
 
     def __enter__(self) -> None:
-        """Around the task. A wait ends it with Suspended, whoever catches that, or
-        wraps it in a group."""
+        concurrency.follow_thread_pools()
+        self.main = concurrency.current_caller()
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        end = self._end
-        if not end or end is error:
+        """Raise what has ended the run, also if the task has caught or wrapped it."""
+        if not self.main:  # An inner block has ended the task.
             return
-        if isinstance(end, StepError) or not error:
-            raise end from None
-        if Failure(error).is_one_of(Suspended):
-            raise end from None
+        self.main, end, outcome = None, self.state.end, error
+        if not isinstance(end, Suspended):
+            outcome = end or error
+            self.state.end = None  # Failure hooks may have steps.
+        elif not error or Failure(error).is_one_of(Suspended):
+            outcome = end
+        if self.failures and not isinstance(end, Suspended):
+            self.failures.conclude(outcome)
+        if outcome and outcome is not error:
+            raise outcome from outcome.__cause__
+
+    async def __aenter__(self) -> None:
+        self.__enter__()
+
+    async def __aexit__(
+        self, _: object, error: BaseException | None, __: object
+    ) -> None:
+        if self.failures and self.failures.needs_server(self.state.end or error):
+            await self.in_thread(self.__exit__, None, error, None)
+        else:
+            self.__exit__(None, error, None)
 
     @property
     def is_cancelled(self) -> bool:
-        return isinstance(self._end, Suspended) and self._end.is_cancelled
+        end = self.state.end
+        return isinstance(end, Suspended) and end.is_cancelled
 
     def forgetting(self) -> list[Command]:
-        """What goes with the ack."""
-        if not (memory := self.memory):
+        """Return the commands that go with the ack."""
+        if not (memory := self.state.memory):
             return []
         joins = map(
             partial(join_key, memory.stream, memory.job_id), open_joins(memory.fields)
         )
         return [("DEL", memory.key, *joins)]
 
+    def retrying(self) -> list[Command]:
+        """Return the commands that go with a retry."""
+        memory, step = self.state.memory, self.failures and self.failures.failed_step
+        return attempts.note_failure(memory, step) if memory and step else []
+
     # --- steps
 
     def step(
         self, name: str, function: Callable[..., Any], args: Any, kwargs: Any
     ) -> Any:
-        codec, record = self._find(name, function)
+        handled = self._begin(name)
+        codec, record = self._find(name, function, handled)
         if not record:
             self._check_claim()
-            record = self._store(name, codec, time.time(), function(*args, **kwargs))
-        return codec.decode_result(json.loads(record))
+            while self._waits_to_give_back() and not concurrency.is_in_event_loop():
+                time.sleep(_PAUSE_S)
+            began_s, token = time.time(), is_in_step.set(True)
+            self._running.add(name)
+            try:
+                record = self._store(name, codec, began_s, function(*args, **kwargs))
+            except BaseException as error:
+                self._note_failure(name, error, is_stored=False)
+                raise
+            finally:
+                self._running.remove(name)
+                is_in_step.reset(token)
+        return self._outcome(name, codec, record)
 
     async def astep(
         self, name: str, function: Callable[..., Any], args: Any, kwargs: Any
     ) -> Any:
-        find = partial(self._find, name, function)
-        codec, record = find() if self.memory else await self.in_thread(find)
-        if not record:
-            await self.in_thread(self._check_claim)
-            began_s, value = time.time(), await awaited(function(*args, **kwargs))
-            record = await self.in_thread(self._store, name, codec, began_s, value)
-        return codec.decode_result(json.loads(record))
+        handled = self._begin(name)
+        find = partial(self._find, name, function, handled)
+        needs_server = handled or not self.state.memory
+        try:  # The task may cancel a step at any of its awaits.
+            codec, record = await self.in_thread(find) if needs_server else find()
+            if not record:
+                call = partial(function, *args, **kwargs)
+                record = await self._run_async(name, codec, call)
+        except BaseException as error:
+            self._note_failure(name, error, is_stored=False)
+            raise
+        return self._outcome(name, codec, record)
 
-    def _find(self, name: str, function: Callable[..., Any]) -> tuple[Codec, str]:
-        """With the record of an earlier run, if there is one."""
-        self._name(name)
-        if not callable(function):
-            msg = f"the step {name!r} takes a function and its arguments, not a result"
-            raise StepError(msg)
-        codec = values.codec_of(function, name)
-        with values.not_retried():
-            codec.check_result()
-        with self._using() as memory:
+    async def _run_async(self, name: str, codec: Codec, call: Callable[[], Any]) -> str:
+        await self.in_thread(self._check_claim)
+        while self._waits_to_give_back():
+            await asyncio.sleep(_PAUSE_S)
+        began_s, token = time.time(), is_in_step.set(True)
+        self._running.add(name)
+        try:
+            value = await awaited(call())
+            return await self.in_thread(self._store, name, codec, began_s, value)
+        finally:
+            self._running.remove(name)
+            is_in_step.reset(token)
+
+    def _find(
+        self, name: str, function: Callable[..., Any], handled: list[StepFailure]
+    ) -> tuple[Codec, str]:
+        """Return the result's codec, and the record of an earlier run, if any."""
+        self._store_failures(handled)
+        with self.state.using() as memory:
+            checks.check_function(name, function)
+            codec = values.codec_of(function, name)
+            with values.not_retried():
+                codec.check_result()
             is_new = memory.is_new(name, "step")
         return codec, "" if is_new else memory.fields[f"step:{name}"]
 
     def _check_claim(self) -> None:
         """End the run if the job was cancelled, or another worker has it now."""
-        with self._using() as memory:
+        with self.state.using() as memory:
             memory.check_claim()
 
+    def _waits_to_give_back(self) -> bool:
+        """In a shutdown, give the job back instead of beginning a step. Return True
+        while other steps are running, which that would cut short."""
+        if not (self.shutdown.is_set() and self.main) or is_in_step.get():
+            return False
+        if not self._running:
+            self.state.end_with(Suspended("the worker is shutting down"))
+        return True
+
     def _store(self, name: str, codec: Codec, began_s: float, value: object) -> str:
-        with values.not_retried():
-            record = values.record_of(codec.encode_result(value))
-        with self._using(despite_end=True) as memory:
-            began = json.dumps({"kind": "step", "at": int(began_s * 1000)})
-            note = "HSETNX", memory.key, f"began:{name}", began
-            return memory.remember(f"step:{name}", record, note)
+        with self.state.using(despite_end=True) as memory:
+            with values.not_retried():
+                record = values.record_of(codec.encode_result(value))
+            progress = attempts.note_success(memory, name)
+            return memory.end_step(name, record, began_s, *progress)
+
+    def _outcome(self, name: str, codec: Codec, record: str) -> Any:
+        """Return the stored result, or raise the stored failure."""
+        with self.state.using(despite_end=True):
+            if not is_error(record):
+                return codec.decode_result(json.loads(record))
+            error = exception_of(name, json.loads(record))
+        self._note_failure(name, error, is_stored=True)
+        raise error
 
     def set_progress(self, value: object) -> None:
         text = values.progress_json(value)
-        with self._using() as memory:
+        with self.state.using() as memory:
             memory.store("progress", text)
 
     # --- waits
 
     def gather(
-        self, name: str, calls: Iterable[Call[Any]], return_exceptions: bool
+        self, name: str, calls: Iterable[Call[Any]], options: JoinOptions
     ) -> list[Any]:
         # A generator may have steps of its own.
-        return self.wait(self._gather, name, [*calls], return_exceptions, None)
+        return self.wait(self._gather, name, [*calls], options, None)
 
     async def agather(
-        self, name: str, calls: Iterable[Call[Any]], return_exceptions: bool
+        self, name: str, calls: Iterable[Call[Any]], options: JoinOptions
     ) -> list[Any]:
         loop = asyncio.get_running_loop()
-        return await self.await_(self._gather, name, [*calls], return_exceptions, loop)
+        return await self.await_(self._gather, name, [*calls], options, loop)
 
     def _gather(
-        self, name: str, calls: list[Call[Any]], lenient: bool, loop: hooks.Loop
+        self, name: str, calls: list[Call[Any]], options: JoinOptions, loop: hooks.Loop
     ) -> list[Any]:
-        message, parent = self._message, Parent.read(self._message.parent)
-        held = parent.keys if parent else ()
-        held += ((message.queue, message.key),) if message.key else ()
-        for call in checks.checked_calls(name, calls, held):
-            if call.task.app.url != self._app.url:
-                msg = f"the step {name!r} has a child whose App has another server"
-                raise StepError(msg)
-        digest = checks.digest_of(calls)
-        with self._using() as memory:
-            began = memory.begin(name, "gather", count=len(calls), calls=digest)
-            if began["calls"] != digest:
-                msg = (
-                    f"the step {name!r} has other calls than in an earlier run:"
-                    " compute their arguments in a step"
-                )
-                raise StepError(msg)
-            join = Join(self._app, memory, name, calls, held, loop)
-            return join.results(began["at"] / 1000, lenient)
+        with self.state.using() as memory:
+            children = Children(self._app, memory, name, calls, self._message, loop)
+            join = Join(memory, name, children)
+            try:
+                return join.results(options)
+            except ChildFailed:
+                self._failures().joins[name] = join
+                raise
 
     def sleep(self, name: str, *args: Any) -> None:
-        with self._using() as memory:
+        with self.state.using() as memory:
             waits.sleep(memory, name, *args)
 
     def wait_for(self, name: str, *args: Any) -> Any:
-        with self._using() as memory:
+        with self.state.using() as memory:
             return waits.wait_for(memory, name, *args)
 
     def wait(self, wait: Callable[..., T], name: str, *args: Any) -> T:
-        with self._alone(name):
+        handled = self._begin(name)
+        with self._waiting(name):
+            self._store_failures(handled)
             return wait(name, *args)
 
     async def await_(self, wait: Callable[..., T], name: str, *args: Any) -> T:
-        with self._alone(name):
+        handled = self._begin(name)
+        with self._waiting(name):
             await asyncio.sleep(0)  # A second wait is noticed before this one begins.
+            if handled:
+                await self.in_thread(self._store_failures, handled)
             return await self.in_thread(wait, name, *args)
 
     @contextmanager
-    def _alone(self, name: str) -> Iterator[None]:
-        self._name(name)
+    def _waiting(self, name: str) -> Iterator[None]:
         if self._wait:
-            self._end = StepError(
+            self.state.end = StepError(
                 f"the steps {self._wait!r} and {name!r} wait at once: await one after"
                 " the other, or gather() children"
             )
-            raise self._end
+            raise self.state.end
         self._wait = name
         try:
             yield
+        except ChildFailed as error:
+            memory = self.state.memory
+            is_stored = memory is not None and f"step:{name}" in memory.fields
+            self._note_failure(name, error, is_stored=is_stored)
+            raise
         finally:
             self._wait = ""
 
-    # --- memory
-
-    def _name(self, name: str) -> None:
-        if self._end:
-            raise self._end
-        checks.check_name(name, self._names)
-        self._names.add(name)
-
-    @contextmanager
-    def _asking(self) -> Iterator[None]:
-        self.asked_at.append(now := time.monotonic())
-        try:
-            yield
-        finally:
-            self.asked_at.remove(now)
-
     async def in_thread(self, function: Callable[..., T], *args: Any) -> T:
-        """In an outage, the requests of other jobs may have all threads."""
+        return await self.state.in_thread(function, *args)
 
-        def call() -> T:
-            queued.close()
-            return function(*args)
+    # --- failures
 
-        with ExitStack() as queued:
-            queued.enter_context(self._asking())
-            return await in_thread(call)
-
-    @contextmanager
-    def _using(self, *, despite_end: bool = False) -> Iterator[Memory]:
-        """No step begins after a suspension, such as one in a ``finally``."""
-        if self._end and not despite_end:
-            raise self._end
+    def _begin(self, name: str) -> list[StepFailure]:
+        """Check that a step may begin here, and return the failures that it handles."""
+        if self.state.end:
+            raise self.state.end
         try:
-            with self._loading:
-                self.memory = self.memory or Memory(
-                    self._app.server, self._delivery, self._message.id, self._asking
-                )
-            yield self.memory
-        except Suspended as end:
-            self._end = self._end or end
-            raise
+            checks.check_name(name, self._names)
+        except StepError as error:
+            self.state.end_with(error)
+        self._names.add(name)
+        if not self.main:  # This is a hook.
+            return []
+        current = sys.exception()
+        is_timeout = self.is_timed_out and isinstance(current, asyncio.CancelledError)
+        if current and (is_timeout or ends_the_run(current)) and not is_cleanup():
+            self.state.end_with(current)
+        return self.failures.tracker.handled_here() if self.failures else []
+
+    def started(self, caller: Caller) -> None:
+        """Note that the calling code starts an asyncio task or a call in a pool."""
+        if self.main and self.failures:
+            self.failures.tracker.started(caller)
+
+    def _note_failure(
+        self, name: str, error: BaseException, *, is_stored: bool
+    ) -> None:
+        if self.main and not self.state.end:
+            self._failures().tracker.add(name, error, is_stored=is_stored)
+
+    def _store_failures(self, handled: list[StepFailure]) -> None:
+        if handled:
+            self._failures().store(handled)
+
+    def _failures(self) -> FailureHandling:
+        with _creating:
+            self.failures = self.failures or FailureHandling(self.state, self.main)
+        return self.failures

@@ -27,6 +27,7 @@ from felixresp.tasks.app import App
 from felixresp.tasks.django.plain import prepare_worker
 from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.outbox.running import relaying
+from felixresp.tasks.steps.direct import DirectSteps
 from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.options import Options, log, set_up_logging
 from felixresp.tasks.worker.timeouts import CLEANUP_S, Watchdog
@@ -47,6 +48,7 @@ def main() -> None:
     options, slots, sys.path[:] = next(messages)
     app = load_app(options)
     set_up_logging(options.log_level)
+    DirectSteps.warns_in_threads = True
     activity = ipc.Activity(activity_fd, slots)
     os.close(activity_fd)
     with asyncio.Runner() as runner, independent_children(app):
@@ -218,7 +220,8 @@ class _Child:
         if not run.refusal:
             took_s = job.took_s or time.monotonic() - self._activity.began[slot]
         name, outcome = run.task.name if run.task else "", settlement.outcome
-        is_resumed = bool(run.steps.memory and "entry" in run.steps.memory.fields)
+        memory = run.steps.state.memory
+        is_resumed = bool(memory and "entry" in memory.fields)
         sent = settlement.commands, name, outcome, took_s, settlement.to_parent
         return ipc.Finished(slot, *sent, is_resumed)
 

@@ -205,7 +205,7 @@ class Watchdog:
             timer.run.is_killed, timer.due = True, now
 
     def _end(self, timer: _Timer) -> None:
-        timer.run.is_timed_out = True
+        timer.run.is_timed_out = timer.run.steps.is_timed_out = True
         if timer.task and timer.alarms == 1:
             self._loop.call_soon_threadsafe(self._cancel, timer)
         elif timer.task and not self._may_block_loop(timer):

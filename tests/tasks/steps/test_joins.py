@@ -422,7 +422,7 @@ def test_other_calls_than_before_are_refused(app, shop, worker):
 
     @app.task
     def flow() -> None:
-        current_job().call("a", shop.part.prepare(next(numbers)))
+        current_job().gather("a", [shop.part.prepare(next(numbers))])
 
     flow.enqueue()
 
@@ -433,11 +433,11 @@ def test_other_calls_than_before_are_refused(app, shop, worker):
 def test_a_set_is_the_same_argument_in_every_process():
     code = """if True:
         from felixresp.tasks import App
-        from felixresp.tasks.steps.checks import digest_of
+        from felixresp.tasks.steps.matching import _arguments, _digest, _digest_of_0_4
         @App().task(name="t")
         def task(tags: set[str]): ...
         call = task.prepare(set("abcdefgh"))
-        print(call.message.args, digest_of([call]))
+        print(call.message.args, _digest_of_0_4([call]) + _digest(_arguments([call])))
     """
     first, second = (
         subprocess.check_output(

@@ -1,0 +1,76 @@
+"""Count a job's attempts anew when the step that last failed succeeds.
+
+The server's count keeps rising. The job's hash says how much of it no longer counts.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from redis.exceptions import RedisError
+
+from felixresp.client.round_trips import Command
+from felixresp.client.step_format import keep, steps_key
+from felixresp.tasks.connection import until
+from felixresp.tasks.steps.memory import Memory
+
+if TYPE_CHECKING:
+    from felixresp.tasks.steps.run_state import RunState
+
+_FAILING = "failing"
+_UNCOUNTED = "uncounted"
+
+
+class AttemptCount:
+    def __init__(self, state: RunState) -> None:
+        self._state = state
+        self._loaded: int | None = None
+
+    @property
+    def counted(self) -> int:
+        """The number of this attempt, for ``max_attempts`` and ``backoff``."""
+        memory, attempt = self._state.memory, self._state.delivery.attempt
+        uncounted = _uncounted(memory) if memory else self._loaded or 0
+        return attempt - uncounted if uncounted < attempt else attempt
+
+    @property
+    def is_known(self) -> bool:
+        is_first = self._state.delivery.attempt == 1
+        return is_first or bool(self._state.memory) or self._loaded is not None
+
+    def load(self) -> None:
+        """Ask the server once, unless a step has read the hash."""
+        if self.is_known:
+            return
+        state = self._state
+        key = steps_key(state.delivery.stream, state.job_id)
+        with suppress(RedisError, OSError), until(state.pool.deadline(0)):
+            (reply,) = state.pool.send([("HGET", key, _UNCOUNTED)])
+            # A user who may not read the hash has no steps.
+            self._loaded = int(reply) if str(reply).isdecimal() else 0
+
+
+def note_failure(memory: Memory, step: str) -> list[Command]:
+    """Return the commands that go with the retry."""
+    if memory.fields.get(_FAILING) == step:
+        return []
+    return [("HSET", memory.key, _FAILING, step), *keep(memory.key)]
+
+
+def note_success(memory: Memory, step: str) -> list[Command]:
+    """Return the commands that go with the step's result."""
+    if memory.fields.get(_FAILING) != step:
+        return []
+    memory.fields[_UNCOUNTED] = count = str(memory.attempt - 1)
+    return [("HSET", memory.key, _UNCOUNTED, count)]
+
+
+def forget_if_redriven(memory: Memory) -> None:
+    """Follow the server's count, which a redrive resets."""
+    if _uncounted(memory) >= memory.attempt:
+        memory.store(_UNCOUNTED, "0")
+
+
+def _uncounted(memory: Memory) -> int:
+    return int(memory.fields.get(_UNCOUNTED, 0))

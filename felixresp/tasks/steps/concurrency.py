@@ -1,0 +1,120 @@
+"""Follow a job into the thread pools and asyncio tasks that its code uses."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import ContextVar
+from functools import cache, wraps
+from typing import Any, TypeAlias
+
+from felixresp.tasks.message import TaskContext, running_job
+
+is_in_step: ContextVar[bool] = ContextVar("felixresp.tasks.is_in_step", default=False)
+_thread = threading.local()
+
+
+class _WatchedFuture(Future[Any]):
+    """Knows whether its outcome was retrieved, as an asyncio future does."""
+
+    is_retrieved = False
+
+    def result(self, timeout: float | None = None) -> Any:
+        try:
+            return super().result(timeout)
+        finally:
+            self.is_retrieved = self.done()
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        error = super().exception(timeout)
+        self.is_retrieved = True
+        return error
+
+
+class _PoolCall:
+    """A call that a job has submitted to a thread pool."""
+
+    def __init__(self, job: TaskContext) -> None:
+        self.future: _WatchedFuture | None = None
+        self.has_returned = False
+        self._job, self._is_in_step = job, is_in_step.get()
+
+    def run(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        job, step = running_job.set(self._job), is_in_step.set(self._is_in_step)
+        _thread.call = self
+        try:
+            value = function(*args, **kwargs)
+        finally:
+            _thread.call = None
+            is_in_step.reset(step)
+            running_job.reset(job)
+        self.has_returned = True
+        return value
+
+
+# What runs its steps one after the other. A pool's thread serves unrelated calls.
+Caller: TypeAlias = asyncio.Task[Any] | _PoolCall | threading.Thread
+
+
+def current_caller() -> Caller:
+    loop = asyncio._get_running_loop()
+    task = asyncio.current_task(loop) if loop else None
+    return task or getattr(_thread, "call", None) or threading.current_thread()
+
+
+def is_in_event_loop() -> bool:
+    return asyncio._get_running_loop() is not None
+
+
+def is_joined(caller: Caller) -> bool:
+    """Tell whether it has ended, and holds no exception that is yet to be retrieved."""
+    if isinstance(caller, _PoolCall):
+        return caller.has_returned or bool(caller.future and caller.future.is_retrieved)
+    if isinstance(caller, threading.Thread):
+        return not caller.is_alive()
+    return caller.done() and not getattr(caller, "_log_traceback", False)
+
+
+@cache
+def follow_thread_pools() -> None:
+    """Let ``current_job()`` work in a ThreadPoolExecutor, which copies no context."""
+    submit: Any = ThreadPoolExecutor.submit
+
+    @wraps(submit)
+    def submit_with_job(pool: Any, function: Any, /, *args: Any, **kwargs: Any) -> Any:
+        job = running_job.get(None)
+        pickles = type(pool).__name__ == "InterpreterPoolExecutor"
+        if job is None or pickles:
+            return submit(pool, function, *args, **kwargs)
+        call = _PoolCall(job)
+        job._steps.started(call)
+        future: Any = submit(pool, call.run, function, *args, **kwargs)
+        if type(future) is Future:
+            future.__class__ = _WatchedFuture
+            call.future = future  # type: ignore[assignment]
+        return future
+
+    ThreadPoolExecutor.submit = submit_with_job  # type: ignore[method-assign]
+
+
+def follow_new_tasks() -> None:
+    """From now on, tell jobs of the asyncio tasks that they start in this loop."""
+    loop = asyncio._get_running_loop()
+    if loop and not isinstance(factory := loop.get_task_factory(), _TaskFactory):
+        loop.set_task_factory(_TaskFactory(factory))
+
+
+class _TaskFactory:
+    def __init__(self, previous: Any) -> None:
+        self._previous = previous
+
+    def __call__(self, loop: Any, coroutine: Any, /, **options: Any) -> Any:
+        if self._previous:
+            task = self._previous(loop, coroutine, **options)
+        else:
+            task = asyncio.Task(coroutine, loop=loop, **options)
+        if job := running_job.get(None):
+            job._steps.started(task)
+        return task

@@ -1,0 +1,119 @@
+"""Store the failures that a task handles, and act on those that leave it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from felixresp.client.step_format import is_error
+from felixresp.tasks.errors import Retry, StepError, Suspended
+from felixresp.tasks.steps.concurrency import Caller
+from felixresp.tasks.steps.failures.records import failure_record
+from felixresp.tasks.steps.failures.tracker import FailureTracker, StepFailure, chain
+from felixresp.tasks.steps.run_state import RunState
+from felixresp.worker.failures import Failure
+
+if TYPE_CHECKING:
+    from felixresp.tasks.steps.join import Join
+
+_ADVICE = (
+    "The task has gone on after the failure of the step {step!r}, so that failure is"
+    " stored, and a retry or redrive would raise it again. To forget all steps, use"
+    " `felixresp dead redrive --from-start`. A handler that only reports, and wants"
+    " another try, ends with `raise Retry`."
+)
+
+
+class FailureHandling:
+    """The methods ``store`` and ``conclude`` talk to the server."""
+
+    def __init__(self, state: RunState, main: Caller | None) -> None:
+        self.tracker = FailureTracker(main)
+        self.joins: dict[str, Join] = {}  # Those that have raised ChildFailed.
+        self.is_final = False  # A stored failure has left the task.
+        self.failed_step = ""  # The step whose failure has left the task.
+        self._state = state
+
+    def store(self, handled: Iterable[StepFailure]) -> None:
+        """Store failures before their handler's step begins, or end the run."""
+        for failure in handled:
+            error = failure.error
+            if isinstance(error, Exception) and not ends_the_run(error):
+                self._store(failure.step, error)
+                failure.is_stored = True
+            elif not isinstance(error, asyncio.CancelledError):
+                self._state.end_with(error)
+            self.tracker.remove(failure)
+
+    def _store(self, step: str, error: Exception) -> None:
+        with self._state.using() as memory:
+            memory.check_claim()  # Another worker may be running the step again.
+            if join := self.joins.get(step):
+                join.confirm_failure()
+            summary = "HSETNX", memory.key, f"raised:{step}", Failure(error).summary
+            record = memory.end_step(step, failure_record(error), time.time(), summary)
+            if not is_error(record):
+                memory.write(("HDEL", memory.key, f"raised:{step}"))
+                msg = f"the step {step} has succeeded after all"
+                raise Suspended(msg)
+
+    def needs_server(self, error: BaseException | None) -> bool:
+        return bool(self.joins) or isinstance(error, Retry)
+
+    def conclude(self, error: BaseException | None) -> None:
+        """Act on how the task has ended. May raise Suspended in place of the error."""
+        tracker = self.tracker
+        if error is None:
+            for join in self._unhandled_joins(tracker.unhandled()):
+                join.confirm_failure()
+            return
+        behind = tracker.behind(error)
+        if isinstance(error, Retry) and not tracker.raised_as(error):
+            behind = behind or tracker.behind(error.__context__)
+            self._forget(behind)
+        elif behind and all(one.is_stored for one in behind):
+            self.is_final = True
+            self._advise(error, behind[0].step)
+        else:
+            behind = behind or [
+                one for link in chain(error) for one in tracker.raised_as(link)
+            ]
+            if isinstance(error, Exception):
+                for join in self._unhandled_joins(behind):
+                    raise join.dead_letter(error)
+        self.failed_step = next((one.step for one in behind if not one.is_stored), "")
+
+    def _unhandled_joins(self, failures: Iterable[StepFailure]) -> list[Join]:
+        steps = (one.step for one in failures if not one.is_stored)
+        return [self.joins[step] for step in steps if step in self.joins]
+
+    def _forget(self, failures: Iterable[StepFailure]) -> None:
+        for failure in failures:
+            step, join = failure.step, self.joins.get(failure.step)
+            if not (failure.is_stored or join):
+                continue
+            with self._state.using(despite_end=True) as memory:
+                memory.check_claim()
+                stored = "HDEL", memory.key, f"step:{step}", f"raised:{step}"
+                memory.write(stored, *(join.retrying() if join else ()))
+            failure.is_stored = False
+
+    def _advise(self, error: BaseException, step: str) -> None:
+        with self._state.using(despite_end=True) as memory:
+            trace = json.loads(memory.fields[f"step:{step}"])["trace"]
+        with suppress(AttributeError):  # A frozen dataclass takes no notes.
+            if step not in self.joins:
+                error.add_note(f"The step {step!r} failed at:\n{trace.rstrip()}")
+            error.add_note(_ADVICE.format(step=step))
+
+
+def ends_the_run(error: BaseException) -> bool:
+    """Tell whether the exception is never stored. Then no handler's step may begin: the
+    next run would go on as if nothing had been undone."""
+    if isinstance(error, BaseExceptionGroup):
+        return any(map(ends_the_run, error.exceptions))
+    return isinstance(error, Retry | StepError)

@@ -1,0 +1,162 @@
+"""Check that a join's calls are those of its first run, apart from what a deploy adds.
+
+The arguments are not stored. Each parameter and field has one digest of its values in
+all calls, so a join of any size stores little.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any
+
+from felixresp.tasks.errors import StepError
+
+if TYPE_CHECKING:
+    from felixresp.tasks.steps.memory import Memory
+    from felixresp.tasks.task import Call
+
+Column = Mapping[int, Any]  # The JSON values of one parameter or field, by position.
+# A digest of the ``whole`` column. If its values are lists or objects, also one of
+# their ``outline``, and the summaries of their ``items`` and ``fields``.
+Summary = dict[str, Any]
+
+_FIELDS_MAX = 500  # Of one join. Further objects are compared as a whole.
+_DEPTH_MAX = 12
+
+
+def begin_join(
+    memory: Memory, name: str, calls: Sequence[Call[Any]], *, is_single: bool
+) -> float:
+    """Return the Unix time at which the join began. Raises StepError."""
+    now = {"tasks": _digest([call.message.task for call in calls])}
+    now["text"] = _digest([(one.message.args, one.message.kwargs) for one in calls])
+    memory.is_new(name, "gather")
+    began = memory.began(name)
+    if began is None:
+        details: dict[str, Any] = {"count": len(calls), "calls": _digest_of_0_4(calls)}
+        if not is_single:
+            details["arguments"] = _Summarizer().summary(_arguments(calls))
+        began = memory.begin(name, "gather", **now, **details)
+    if began.get("tasks", now["tasks"]) != now["tasks"]:
+        is_same = False
+    elif "tasks" in began and (is_single or began["text"] == now["text"]):
+        is_same = True
+    elif "arguments" in began:
+        is_same = _matches(began["arguments"], _arguments(calls), are_parameters=True)
+    else:
+        is_same = began["calls"] == _digest_of_0_4(calls)
+    if not is_same:
+        msg = (
+            f"the step {name!r} has other calls than in an earlier run:"
+            " compute their arguments in a step"
+        )
+        raise StepError(msg)
+    return float(began["at"]) / 1000
+
+
+def _arguments(calls: Iterable[Call[Any]]) -> Column:
+    return {
+        at: call.task.codec.by_parameter(call.message.args, call.message.kwargs)
+        for at, call in enumerate(calls)
+    }
+
+
+class _Summarizer:
+    def __init__(self) -> None:
+        self._room = _FIELDS_MAX
+
+    def summary(self, column: Column, depth: int = 0) -> Summary:
+        summary: Summary = {"whole": _digest(column)}
+        fields, items = _fields(column), _items(column)
+        has_objects = any(isinstance(one, dict) for one in column.values())
+        if (has_objects or items) and len(fields) <= self._room and depth < _DEPTH_MAX:
+            self._room -= len(fields)
+            summary["outline"] = _outline(column)
+            summary["items"] = self.summary(items, depth + 1)
+            summary["fields"] = {
+                key: self.summary(values, depth + 1) for key, values in fields.items()
+            }
+        return summary
+
+
+def _matches(old: Summary, column: Column, *, are_parameters: bool = False) -> bool:
+    if old["whole"] == _digest(column):
+        return True
+    if old.get("outline") != _outline(column):
+        return False
+    before, now = old["fields"], _fields(column)
+    common = before.keys() & now.keys()
+    if not all(_matches(before[key], now[key]) for key in common):
+        return False
+    dropped = [before[key] for key in before.keys() - common]
+    if are_parameters:  # One that was renamed has the same values.
+        added = now.keys() - common
+        common |= {key for key in added for one in dropped if _matches(one, now[key])}
+    if dropped and now.keys() - common:
+        # The field that tells the items apart may be the one that was replaced.
+        distinct = _distinct(column, [now[key] for key in common])
+        if not common or distinct < _distinct(column, list(now.values())):
+            return False
+    return _matches(old["items"], _items(column))
+
+
+def _fields(column: Column) -> dict[str, dict[int, Any]]:
+    """Return a column for each key of the objects, under a short form of the key."""
+    fields: dict[str, dict[int, Any]] = {}
+    for at, value in column.items():
+        if isinstance(value, dict):
+            for key, item in value.items():
+                fields.setdefault(key, {})[at] = item
+    return {_digest(key): values for key, values in fields.items()}
+
+
+def _items(column: Column) -> Column:
+    lists = (value for value in column.values() if isinstance(value, list))
+    return dict(enumerate(item for items in lists for item in items))
+
+
+def _outline(column: Column) -> str:
+    """Return a digest of all but the contents of lists and objects."""
+
+    def emptied(value: object) -> object:
+        if isinstance(value, list):
+            return [len(value)]
+        return {} if isinstance(value, dict) else value
+
+    return _digest({at: emptied(value) for at, value in column.items()})
+
+
+def _distinct(positions: Iterable[int], fields: Sequence[Column]) -> int:
+    rows: dict[int, list[object]] = {at: [] for at in positions}
+    for number, field in enumerate(fields):
+        for at, value in field.items():
+            rows[at].append((number, value))
+    return len(set(map(_digest, rows.values())))
+
+
+def _digest(value: object) -> str:
+    text = json.dumps(value, sort_keys=True)
+    return blake2b(text.encode(), digest_size=8).hexdigest()
+
+
+def _digest_of_0_4(calls: Iterable[Call[Any]]) -> str:
+    """Return the one digest that workers of 0.4.0 store and compare."""
+    digest = blake2b(digest_size=8)
+    for call in calls:
+        one = call.message
+        args = [_unordered(value) for value in json.loads(one.args)]
+        text = f"{one.task!r}{args}{_unordered(json.loads(one.kwargs))}"
+        digest.update(text.encode(errors="backslashreplace"))
+    return digest.hexdigest()
+
+
+def _unordered(value: object) -> str:
+    if isinstance(value, dict):
+        parts = [f"{key!r}:{_unordered(item)}" for key, item in value.items()]
+    elif isinstance(value, list):
+        parts = list(map(_unordered, value))
+    else:
+        return repr(value)
+    return f"[{','.join(sorted(parts))}]"

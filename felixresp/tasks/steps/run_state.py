@@ -1,0 +1,77 @@
+"""What the steps of one run share: the job's hash, and whether the run must end."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+
+from felixresp.tasks.connection import ConnectionPool, in_thread
+from felixresp.tasks.errors import ChildFailed, Suspended
+from felixresp.tasks.steps import attempts
+from felixresp.tasks.steps.memory import Memory
+
+if TYPE_CHECKING:
+    from felixresp.tasks.execution import Delivery
+
+T = TypeVar("T")
+
+# The timeout of ``wait_for``, and wrong arguments.
+_IN_EVERY_RUN = TimeoutError, ValueError, TypeError
+
+
+class RunState:
+    def __init__(self, pool: ConnectionPool, delivery: Delivery, job_id: str) -> None:
+        self.memory: Memory | None = None  # Loaded at the first step.
+        # Once this is set no step begins, and the task cannot catch it for good.
+        self.end: BaseException | None = None
+        self.asked_at: list[float] = []  # When each unanswered request began.
+        self.pool, self.delivery, self.job_id = pool, delivery, job_id
+        self._loading = threading.Lock()
+
+    def end_with(self, error: BaseException) -> NoReturn:
+        self.end = self.end or error
+        raise self.end
+
+    @contextmanager
+    def using(self, *, despite_end: bool = False) -> Iterator[Memory]:
+        """Yield the job's hash. An error within ends the run: it is not the step's own,
+        so a handler of it would take a path that later runs do not."""
+        if self.end and not despite_end:
+            raise self.end
+        try:
+            yield self.memory or self._load()
+        except (Exception, Suspended) as error:
+            if not (isinstance(error, ChildFailed) or type(error) in _IN_EVERY_RUN):
+                self.end = self.end or error
+            raise
+
+    async def in_thread(self, function: Callable[..., T], *args: Any) -> T:
+        """Call the function in a thread. The wait for one counts as a request: in an
+        outage, the requests of other jobs may have all threads."""
+
+        def call() -> T:
+            queued.close()
+            return function(*args)
+
+        with ExitStack() as queued:
+            queued.enter_context(self._asking())
+            return await in_thread(call)
+
+    def _load(self) -> Memory:
+        with self._loading:
+            if not self.memory:
+                memory = Memory(self.pool, self.delivery, self.job_id, self._asking)
+                attempts.forget_if_redriven(memory)
+                self.memory = memory
+        return self.memory
+
+    @contextmanager
+    def _asking(self) -> Iterator[None]:
+        self.asked_at.append(now := time.monotonic())
+        try:
+            yield
+        finally:
+            self.asked_at.remove(now)
