@@ -41,7 +41,7 @@ class Join:
         self._memory, self._name = memory, name
         self._children, self._calls = children, children.calls
         self._key = join_key(memory.stream, memory.job_id, name)
-        self._failures: dict[int, str] = {}  # The records behind a new ChildFailed.
+        self._failures: dict[int, str] = {}  # The failed children's outcomes.
         self._waited_s = 0.0
 
     def results(self, options: JoinOptions) -> list[Any]:
@@ -54,8 +54,10 @@ class Join:
         pages = [f"results:{name}:{at}" for at in range(0, len(self._calls), _PAGE)]
         if (record := memory.fields.get(f"step:{name}")) is None:
             records = self._collect(self._waited_s)
-            if not options.return_exceptions:
-                self._raise_failures(records)
+            self._failures = {at: records[at] for at in _failed(records)}
+            if self._failures and not options.return_exceptions:
+                raise self._child_failed()
+            self.confirm_failure()
             self._move(records, pages)
         elif is_error(record):
             raise exception_of(name, json.loads(record))
@@ -112,25 +114,23 @@ class Join:
 
     # --- failed children
 
-    def _raise_failures(self, records: list[str]) -> None:
-        if not (failed := _failed(records)):
-            return
-        task = self._calls[failed[0]].message.task
-        child = self._children.child_id(failed[0])
-        text = json.loads(records[failed[0]])["error"]
-        first, _, trace = text.partition("\n")
+    def _child_failed(self) -> ChildFailed:
+        at, record = next(iter(self._failures.items()))
+        task, child = self._calls[at].message.task, self._children.child_id(at)
+        first, _, trace = json.loads(record)["error"].partition("\n")
         error = ChildFailed(
-            f"{len(failed)} of {len(records)} jobs of the step {self._name} failed;"
-            f" the first is {task} {child}: {first}"
+            f"{len(self._failures)} of {len(self._calls)} jobs of the step {self._name}"
+            f" failed; the first is {task} {child}: {first}"
         )
         if trace:
             error.add_note(trace)
-        self._failures = {at: records[at] for at in failed}
-        raise error
+        return error
 
     def confirm_failure(self) -> None:
         """Raise Suspended if a failed child has been redriven: it may still succeed, so
         its parent must not undo anything yet."""
+        if not self._failures:
+            return
         sent = children(self._memory.fields, self._name)
         places = [(stream, id_) for at, stream, id_ in sent if at in self._failures]
         reason = f"waiting for {self._name}: a failed child runs again"

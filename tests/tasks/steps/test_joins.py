@@ -27,7 +27,6 @@ from felixresp.tasks import (
     JobFailed,
     JobStatus,
     StepError,
-    Suspended,
     current_job,
     outbox_sql,
 )
@@ -174,10 +173,11 @@ def test_a_wake_up_does_not_make_a_parent_fail_twice(app, shop, worker):
     def flow() -> None:
         try:
             current_job().call("a", shop.part.prepare(0))
-        except Suspended as wait:
-            if wait.error and ends.count(ChildFailed) < 2:
-                ends.append(type(wait.error))
+        except ChildFailed as error:
+            if len(ends) < 2:
+                ends.append(type(error))
                 job.signal("other")
+            raise
 
     shop.broken.add(0)
     job = flow.enqueue()

@@ -7,7 +7,7 @@ import json
 import time
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeGuard
 
 from felixresp.client.step_format import is_error
 from felixresp.tasks.errors import Retry, StepError, Suspended
@@ -42,7 +42,7 @@ class FailureHandling:
         """Store failures before their handler's step begins, or end the run."""
         for failure in handled:
             error = failure.error
-            if isinstance(error, Exception) and not ends_the_run(error):
+            if _is_storable(error):
                 self._store(failure.step, error)
                 failure.is_stored = True
             elif not isinstance(error, asyncio.CancelledError):
@@ -62,14 +62,13 @@ class FailureHandling:
                 raise Suspended(msg)
 
     def needs_server(self, error: BaseException | None) -> bool:
-        return bool(self.joins) or isinstance(error, Retry)
+        return error is None or isinstance(error, Retry)
 
     def conclude(self, error: BaseException | None) -> None:
         """Act on how the task has ended. May raise Suspended in place of the error."""
         tracker = self.tracker
-        if error is None:
-            for join in self._unhandled_joins(tracker.unhandled()):
-                join.confirm_failure()
+        if error is None:  # A parent may get this result, and the ack still be lost.
+            self.store(one for one in tracker.unhandled() if _is_storable(one.error))
             return
         behind = tracker.behind(error)
         if isinstance(error, Retry) and not tracker.raised_as(error):
@@ -78,18 +77,15 @@ class FailureHandling:
         elif behind and all(one.is_stored for one in behind):
             self.is_final = True
             self._advise(error, behind[0].step)
-        else:
-            behind = behind or [
-                one for link in chain(error) for one in tracker.raised_as(link)
-            ]
-            if isinstance(error, Exception):
-                for join in self._unhandled_joins(behind):
-                    raise join.dead_letter(error)
-        self.failed_step = next((one.step for one in behind if not one.is_stored), "")
-
-    def _unhandled_joins(self, failures: Iterable[StepFailure]) -> list[Join]:
-        steps = (one.step for one in failures if not one.is_stored)
-        return [self.joins[step] for step in steps if step in self.joins]
+        elif not behind:  # A handler may have raised it.
+            behind = [one for link in chain(error) for one in tracker.raised_as(link)]
+            if behind and behind[0].is_stored:
+                self._advise(error, behind[0].step)
+        steps = [one.step for one in behind if not one.is_stored]
+        self.failed_step = steps[0] if steps else ""
+        joins = [self.joins[step] for step in steps if step in self.joins]
+        if joins and isinstance(error, Exception) and not isinstance(error, Retry):
+            raise joins[0].dead_letter(error)
 
     def _forget(self, failures: Iterable[StepFailure]) -> None:
         for failure in failures:
@@ -109,6 +105,10 @@ class FailureHandling:
             if step not in self.joins:
                 error.add_note(f"The step {step!r} failed at:\n{trace.rstrip()}")
             error.add_note(_ADVICE.format(step=step))
+
+
+def _is_storable(error: BaseException) -> TypeGuard[Exception]:
+    return isinstance(error, Exception) and not ends_the_run(error)
 
 
 def ends_the_run(error: BaseException) -> bool:
