@@ -14,6 +14,7 @@ from felixresp.job_format import result_key
 
 KEEP_MS = 30 * 86_400_000  # After the job's last activity.
 SENT_BATCH = 100  # The children in each field ``sent:NAME:AT``.
+SIGNALS_MAX = 100  # The different values of one signal that a job holds.
 
 
 def steps_key(stream: str, job_id: str) -> str:
@@ -22,6 +23,11 @@ def steps_key(stream: str, job_id: str) -> str:
 
 def join_key(stream: str, job_id: str, step: str) -> str:
     return f"{steps_key(stream, job_id)}:{step}"
+
+
+def signal_fields(name: str) -> list[str]:
+    """Return the fields for the values of a signal, in the order of their arrival."""
+    return [f"signal:{name}", *(f"signal.{n}:{name}" for n in range(1, SIGNALS_MAX))]
 
 
 def keep(key: str) -> list[Command]:

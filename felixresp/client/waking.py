@@ -24,6 +24,7 @@ from felixresp.client.step_format import (
     is_error,
     join_key,
     keep,
+    signal_fields,
     steps_key,
 )
 from felixresp.job_format import GROUP, result_key, status_of
@@ -84,25 +85,57 @@ def _wake_parent(
 
 def send_signal(
     streams: Sequence[str], job_id: str, name: str, text: str
-) -> RoundTrips[None]:
-    """Until the job has begun a step, its partition may be unknown."""
+) -> RoundTrips[bool]:
+    """Store a signal for an unfinished job in any of these streams, and wake the job.
+    Return False if it has no room for another value of that name."""
     results = yield from ask(*(("GET", result_key(one, job_id)) for one in streams))
     if any(result and status_of(result) != "FAILED" for result in results):
-        return
-    looks = [("HEXISTS", steps_key(one, job_id), "entry") for one in streams]
-    found = zip(streams, (yield from ask(*looks)), strict=True)
-    for stream in [one for one, has_begun in found if has_begun] or streams:
-        key = steps_key(stream, job_id)
-        *_, entry_id, has_begun, has_ended = yield from in_transaction(
-            ("HSETNX", key, f"signal:{name}", text),
+        return True
+    if len(streams) > 1:
+        looks = [("HEXISTS", steps_key(one, job_id), "entry") for one in streams]
+        found = zip(streams, (yield from ask(*looks)), strict=True)
+        streams = [one for one, has_begun in found if has_begun] or streams
+    has_room = True
+    for stream in streams:
+        if not (yield from _add_signal(stream, steps_key(stream, job_id), name, text)):
+            has_room = False
+    return has_room
+
+
+def _add_signal(stream: str, key: str, name: str, text: str) -> RoundTrips[bool]:
+    """Store the value behind the earlier ones, which may not fit the wait's type."""
+    fields = signal_fields(name)
+    tried = fields[:1]
+    for _ in fields:  # Another sender may take the free field first.
+        (
+            *_,
+            stored,
+            entry_id,
+            is_awaited,
+            has_begun,
+            has_ended,
+        ) = yield from in_transaction(
+            *(("HSETNX", key, field, text) for field in tried),
             ("HINCRBY", key, "wakes", 1),
             *keep(key),
+            ("HGET", key, tried[-1]),
             ("HGET", key, "entry"),
+            ("HEXISTS", key, f"awaited:{name}"),
             ("HEXISTS", key, f"began:{name}"),
             ("HEXISTS", key, f"step:{name}"),
         )
-        if entry_id and has_begun and not has_ended:
+        if entry_id and (is_awaited or (has_begun and not has_ended)):
             yield from _wake(("XJOB", "RUN", stream, GROUP, entry_id))
+        if stored == text:
+            return True
+        texts = yield from ask(*(("HGET", key, field) for field in fields))
+        if text in texts:
+            return True
+        if None not in texts:
+            break
+        # The first too: if the job frees it just now, no later signal may get ahead.
+        tried = [fields[0], fields[texts.index(None)]]
+    return False
 
 
 def _wake(command: Command) -> RoundTrips[None]:

@@ -78,6 +78,7 @@ class ConnectionPool:
         self._timeout_s: float = options["socket_timeout"]
         self.encode: Callable[[Any], bytes] = self._connect().encoder.encode
         self.pipelines: dict[object, Any] = {}  # Those of pipeline.py.
+        self.skipped_until: dict[str, float] = {}  # For deploy/probes.py.
         # By process. redis-py's pool and pipeline take much more CPU.
         self._idle: defaultdict[int, list[Any]] = defaultdict(list)
 

@@ -59,6 +59,7 @@ class Suspended(BaseException):
     _: KW_ONLY
     keys: Sequence[str] = ()  # These are kept for as long as the steps.
     sleep: str = ""  # The step's name, if it is a sleep.
+    is_absolute: bool = False  # The sleep was given a time, not a duration.
     is_backpressure: bool = False
     is_cancelled: bool = False  # The job will not run again.
     # Makes the job a dead letter instead. ``writes`` go with that, provided that

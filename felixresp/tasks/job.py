@@ -6,16 +6,20 @@ import asyncio
 import json
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from redis.exceptions import NoPermissionError
+
 from felixresp.client import cancelling
 from felixresp.client.round_trips import fields_of, raise_first_error, run_trips
-from felixresp.client.step_format import steps_key
+from felixresp.client.step_format import SIGNALS_MAX, steps_key
 from felixresp.client.waking import send_signal
 from felixresp.job_format import job_id_of, result_key, time_of
 from felixresp.tasks.connection import ConnectionPool, in_thread
+from felixresp.tasks.deploy.search import CLOCK_SKEW_MS, Search
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed
 from felixresp.tasks.message import current_job
@@ -29,7 +33,7 @@ if TYPE_CHECKING:
 R_co = TypeVar("R_co", covariant=True)
 
 _PAGE = 1000
-_CLOCK_SKEW_MS = 1000
+_SEARCH_AFTER_S = 1.0
 _warned: set[str] = set()  # The tasks that have waited for a result.
 
 
@@ -44,13 +48,22 @@ class Job(Generic[R_co]):
     """A handle from ``enqueue()`` or ``get_result()``. ``refresh()`` updates it."""
 
     def __init__(
-        self, task: Task[..., R_co], id_: str, place: tuple[str, str] | None = None
+        self,
+        task: Task[..., R_co],
+        id_: str,
+        place: tuple[str, str] | None = None,
+        *,
+        in_any_queue: bool = False,
     ) -> None:
         self.task = task
         self.id = id_
         self.status = JobStatus.PENDING
         self.progress: Any = None  # The last value of ``set_progress()``.
         self._place = place  # The stream and XADD's reply, where they are known.
+        self._stream = place[0] if place else ""
+        # An ID of another form, such as a cron job's, is unique only in its queue.
+        self._in_any_queue = in_any_queue and bool(time_of(id_))
+        self._search_at = math.inf  # See ``_look_elsewhere``.
         self._record: dict[str, Any] = {}
 
     def __repr__(self) -> str:
@@ -76,17 +89,10 @@ class Job(Generic[R_co]):
 
     def refresh(self) -> None:
         streams = self._streams()
-        read = "MGET", *(result_key(stream, self.id) for stream in streams)
-        looks = [("HGET", steps_key(one, self.id), "progress") for one in streams]
-        *progress, results = self.task.app.server.send([*looks, read])
-        raise_first_error([results])
-        for text in progress:
-            if isinstance(text, str):  # The user may not be allowed HGET.
-                self.progress = json.loads(text)
-        for text in filter(None, results):
-            self._record = json.loads(text)
-            self.status = JobStatus(self._record["status"])
-            self.progress = self._record.get("progress", self.progress)
+        self._read(streams)
+        if self._may_be_elsewhere and (stream := self._look_elsewhere(streams)):
+            self._stream = stream
+            self._read([stream])
 
     async def arefresh(self) -> None:
         await in_thread(self.refresh)
@@ -111,13 +117,20 @@ class Job(Generic[R_co]):
 
     def signal(self, name: str, value: object = None) -> None:
         """End the job's ``wait_for(name)``, now or when it gets there. Only the first
-        signal of a name counts."""
+        value of a name that fits the wait's type counts."""
         if not is_name(name):
             msg = f"a signal's name is {name!r:.300}: pass 1 to {NAME_MAX} characters"
             raise ValueError(msg)
         text = signal_json(name, value)
-        trips = send_signal(self._streams(), self.id, name, text)
-        run_trips(trips, self.task.app.server.send)
+
+        def send(streams: list[str]) -> bool:
+            trips = send_signal(streams, self.id, name, text)
+            if not run_trips(trips, self.task.app.server.send):
+                message = "job %s holds %d values of the signal %r: dropping another"
+                warn(message, self.id, SIGNALS_MAX, name)
+            return False  # It does not show that the job is there.
+
+        self._apply(send)
 
     async def asignal(self, name: str, value: object = None) -> None:
         await in_thread(self.signal, name, value)
@@ -125,10 +138,16 @@ class Job(Generic[R_co]):
     def cancel(self, *, any_state: bool = False) -> bool:
         """Cancel a scheduled job, or with ``any_state`` any unfinished one, and the
         children that it waits for. Return False for any other job."""
+        if not any_state:
+            return self._apply(self._cancel_scheduled)
+        return self._apply(self._cancel_unfinished)
+
+    async def acancel(self, *, any_state: bool = False) -> bool:
+        return await in_thread(self.cancel, any_state=any_state)
+
+    def _cancel_scheduled(self, streams: list[str]) -> bool:
         pool = self.task.app.server
-        if any_state:
-            return self._cancel_unfinished()
-        for stream, ticket in self._tickets():
+        for stream, ticket in self._tickets(streams):
             if not pool.call("XDEL", stream, ticket):
                 return False
             deleted = cancelling.Deleted(self.id, ticket, "scheduled")
@@ -138,39 +157,92 @@ class Job(Generic[R_co]):
             return True
         return False
 
-    async def acancel(self, *, any_state: bool = False) -> bool:
-        return await in_thread(self.cancel, any_state=any_state)
-
-    def _cancel_unfinished(self) -> bool:
-        self.refresh()
+    def _cancel_unfinished(self, streams: list[str]) -> bool:
+        self._read(streams)
         if self.status in (JobStatus.SUCCESSFUL, JobStatus.CANCELLED):
             return False  # Without a search. A failed job may have been redriven.
-        for place in self._places():
+        for place in self._places(streams):
             trips = cancelling.cancel(place, self.task.result_ttl)
             if run_trips(trips, self.task.app.server.send):
                 self.status = JobStatus.CANCELLED
                 return True
         return False
 
-    def _places(self) -> Iterator[tuple[str, str]]:
-        """Where the job may be, the cheapest to find first. When it comes due, it moves
-        from the schedule to the end of its stream."""
-        pool, streams = self.task.app.server, self._streams()
+    def _read(self, streams: list[str]) -> None:
+        """Update the status and the progress, and note a stream that has the job."""
+        read = "MGET", *(result_key(stream, self.id) for stream in streams)
+        fields = ("progress", "entry") if self._may_be_elsewhere else ("progress",)
+        asked = [(stream, field) for stream in streams for field in fields]
+        looks = [("HGET", steps_key(one, self.id), field) for one, field in asked]
+        *texts, results = self.task.app.server.send([*looks, read])
+        raise_first_error([results])
+        for (stream, field), text in zip(asked, texts, strict=True):
+            if not isinstance(text, str):  # The user may not be allowed HGET.
+                continue
+            if field == "progress":
+                self.progress = json.loads(text)
+            else:
+                self._stream = stream
+        for stream, text in zip(streams, results, strict=True):
+            if text:
+                self._record = json.loads(text)
+                self.status = JobStatus(self._record["status"])
+                self.progress = self._record.get("progress", self.progress)
+                if self._may_be_elsewhere:
+                    self._stream = stream
+
+    @property
+    def _may_be_elsewhere(self) -> bool:
+        return self._in_any_queue and not self._stream
+
+    def _look_elsewhere(self, own: list[str]) -> str:
+        """Return the job's stream, or "". A long wait for the result is worth one
+        wider search."""
+        search = Search(self.task.app, self.id, own)
+        if time.monotonic() < self._search_at:
+            return search.by_keys()
+        self._search_at = math.inf
+        return search.everywhere().stream
+
+    def _apply(self, change: Callable[[list[str]], bool]) -> bool:
+        """Call ``change`` with streams that may have the job, until it returns True."""
+        own = self._streams()
+        if not self._may_be_elsewhere:
+            return change(own)
+        found = Search(self.task.app, self.id, own).everywhere()
+        if found.stream:
+            self._stream = found.stream
+            return change([found.stream])
+        if change(own):
+            return True
+        # Wait for an unavailable queue, or fail, only if the job may really be there.
+        if found.unavailable and any(self._places(own)):
+            return False
+        for stream in (*found.possible, *found.unavailable):
+            with suppress(NoPermissionError):
+                if change([stream]):
+                    return True
+        return False
+
+    def _places(self, streams: list[str]) -> Iterator[tuple[str, str]]:
+        """Yield where the job may be, the cheapest to find first. When it comes due, it
+        moves from the schedule to the end of its stream."""
+        pool = self.task.app.server
         yield from [self._place] if self._place else []
         for stream in streams:
             if entry_id := pool.call("HGET", steps_key(stream, self.id), "entry"):
                 yield stream, entry_id
         for start, end in self._ranges():
             if not self._place:
-                yield from self._scheduled(start, end)
+                yield from self._scheduled(streams, start, end)
             for stream in streams:
                 for entry_id, words in _entries(pool, stream, start, end):
                     if job_id_of(entry_id, fields_of(words)) == self.id:
                         yield stream, entry_id
 
     def _streams(self) -> list[str]:
-        if self._place:
-            return [self._place[0]]
+        if self._stream:
+            return [self._stream]
         return all_streams(self.task.app.server, self.task.queue)
 
     def _pauses(self, timeout: float | None) -> Iterator[float]:
@@ -181,6 +253,8 @@ class Job(Generic[R_co]):
         if timeout != 0 and not self.is_finished:
             self._warn_in_a_task()
         began = time.monotonic()
+        if timeout != 0:
+            self._search_at = began + _SEARCH_AFTER_S
 
         def pause() -> float:
             waited = time.monotonic() - began
@@ -204,19 +278,21 @@ class Job(Generic[R_co]):
                 self.task.name,
             )
 
-    def _tickets(self) -> Iterator[tuple[str, str]]:
+    def _tickets(self, streams: list[str]) -> Iterator[tuple[str, str]]:
         for start, end in self._ranges():
-            yield from self._scheduled(start, start if self._place else end)
+            yield from self._scheduled(streams, start, start if self._place else end)
 
     def _ranges(self) -> list[tuple[str, str]]:
         """Of the IDs to search, first from the time at which the job was enqueued."""
         if self._place:
             return [(self._place[1], "+")]
-        since = str(max(time_of(self.id) - _CLOCK_SKEW_MS, 0))
+        since = str(max(time_of(self.id) - CLOCK_SKEW_MS, 0))
         return [(since, "+"), ("-", since)]
 
-    def _scheduled(self, start: str, end: str) -> Iterator[tuple[str, str]]:
-        for stream in self._streams():
+    def _scheduled(
+        self, streams: list[str], start: str, end: str
+    ) -> Iterator[tuple[str, str]]:
+        for stream in streams:
             for entry in scheduled_jobs(self.task.app.server, stream, start, end):
                 if entry["fields"].get("id") == self.id:
                     yield stream, entry["id"]

@@ -160,7 +160,7 @@ class Task(Generic[P, R_co]):
 
     def get_result(self, job_id: str) -> Job[R_co]:
         """Return the job of that ID, with its current status."""
-        job = Job(self, job_id)
+        job = Job(self, job_id, in_any_queue=True)
         job.refresh()
         return job
 

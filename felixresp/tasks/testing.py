@@ -55,6 +55,7 @@ class InlineWorker:
         self._skipped_s = 0.0
         self._order = count()
         self._suspensions = 0
+        self._first_waits: dict[tuple[str, str], float] = {}  # When each job's began.
         # Scheduled jobs and retries: when each is due, and what makes it ready.
         self._later: list[tuple[float, int, Callable[[], object]]] = []
         self._unseen_from: dict[str, str] = {}  # A position in each stream's schedule.
@@ -172,10 +173,16 @@ class InlineWorker:
 
     def _wake_later(self, run: Run, wait: Suspended) -> None:
         place = run.delivery.stream, run.delivery.entry_id
+        began_s = self._first_waits.setdefault(place, self._skipped_s)
         if wait.sleep:
             key = steps_key(run.delivery.stream, run.message.id)
             end = "HSET", key, f"step:{wait.sleep}", ""
-            self._after(wait.delay_s, partial(self._wake, *place, end))
+            delay_s = wait.delay_s
+            if (
+                wait.is_absolute
+            ):  # The job's earlier waits have brought that time nearer.
+                delay_s = max(delay_s - (self._skipped_s - began_s), 0)
+            self._after(delay_s, partial(self._wake, *place, end))
         elif wait.is_backpressure:
             self._after(wait.delay_s, partial(self._wake, *place))
         elif wait.keys:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from typing import Any, NamedTuple
 
 from pydantic import ConfigDict, PydanticUserError, TypeAdapter, ValidationError
@@ -20,7 +20,7 @@ from felixresp.tasks.errors import SerializationError
 __all__ = ["Codec", "signature"]
 
 _CONFIG = ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")
-_RESULT = "return"
+RESULT = "return"
 _ADVICE = "use a plain value, an ID or a dataclass"
 _IMPORT = "import an annotation's types at run time"
 
@@ -29,6 +29,7 @@ class _Type(NamedTuple):
     adapter: TypeAdapter[tuple[Any]]
     unresolved: str  # Why the annotation counts as Any.
     names: int  # How many the function's module had defined then.
+    is_any: bool  # The annotation says nothing.
 
 
 class Codec:
@@ -37,10 +38,19 @@ class Codec:
     def __init__(self, function: Callable[..., object], name: str) -> None:
         self._function = function
         self._name = name
-        self._signature = signature(function)
-        self._parameters = lru_cache(16)(self._bind)
-        self._namespace = hints.namespace(function)
         self._types: dict[str, _Type] = {}
+
+    @cached_property
+    def _signature(self) -> inspect.Signature:
+        return signature(self._function)
+
+    @cached_property
+    def _parameters(self) -> Callable[..., tuple[list[str], dict[str, str]]]:
+        return lru_cache(16)(self._bind)
+
+    @cached_property
+    def _namespace(self) -> dict[str, Any]:
+        return hints.namespace(self._function)
 
     def encode_call(
         self, args: Sequence[object], kwargs: Mapping[str, object]
@@ -83,15 +93,15 @@ class Codec:
 
     def check_result(self) -> None:
         """Refuse a return annotation that no result could meet."""
-        self._type(_RESULT)
+        self._type(RESULT)
 
     def encode_result(self, value: object) -> str:
         """What follows ``"return_value":`` in the result's record."""
-        text, paths = self._encode(_RESULT, value)
+        text, paths = self._encode(RESULT, value)
         return f'{text},"unset":{_dump_paths(paths)}' if paths else text
 
     def decode_result(self, record: Mapping[str, Any]) -> Any:
-        value = self._decode(_RESULT, record["return_value"])
+        value = self._decode(RESULT, record["return_value"])
         if "unset" in record:
             _mark_unset(value, record["unset"])
         return value
@@ -133,7 +143,7 @@ class Codec:
     def _encode(self, name: str, value: object) -> tuple[str, Sequence[Path]]:
         """Return the first JSON that is decoded to this value, and the paths of the
         fields in it that were not set."""
-        adapter, unresolved, _ = self._type(name)
+        adapter, unresolved, _, _ = self._type(name)
         is_builtin = type(value) in values.SCALARS or values.builtin_form(value)
         problem = ""
         try:
@@ -183,11 +193,12 @@ class Codec:
             if getattr(error, "code", "") == "schema-for-unknown-type":
                 problem = f"{hint!r} has no JSON form; {_ADVICE}"
             raise self._refusal(name, problem) from None
-        self._types[name] = _Type(adapter, unresolved, len(self._namespace))
+        is_any = hint is Any or hint is object
+        self._types[name] = _Type(adapter, unresolved, len(self._namespace), is_any)
         return self._types[name]
 
     def _refusal(self, name: str, problem: str) -> SerializationError:
-        what = "the result" if name == _RESULT else f"the argument {name!r}"
+        what = "the result" if name == RESULT else f"the argument {name!r}"
         return SerializationError(f"{what} of {self._name}: {problem}")
 
 

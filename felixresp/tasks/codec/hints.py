@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import sys
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import is_dataclass
 from types import SimpleNamespace, new_class
 from typing import Any, Generic, Never, NoReturn, get_args, get_origin, get_type_hints
@@ -39,6 +39,15 @@ def resolve(function: Callable[..., object], name: str) -> Any:
     generic = {one.__name__: one for one in getattr(function, "__type_params__", ())}
     hints = get_type_hints(alone, namespace(function), generic, include_extras=True)
     return Any if hints[name] in (Never, NoReturn) else hints[name]
+
+
+def cache_key(function: Callable[..., object], name: str) -> Hashable:
+    """Return a key that is equal only where ``resolve`` gives the same. Closures and
+    bound methods of one definition share it, and it keeps none of them alive."""
+    annotation = _annotations(function).get(name, Any)
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    # Equal code may be another module's, and equal unions may differ in their order.
+    return code, id(code), id(namespace(function)), annotation, repr(annotation)
 
 
 def adapt_typed_dicts(hint: Any, seen: set[type]) -> None:

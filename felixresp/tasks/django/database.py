@@ -71,6 +71,15 @@ def call_in_transactions(function: Callable[[], T]) -> T:
             del connections[connection.alias]
 
 
+def is_in_atomic() -> bool:
+    """Tell whether this thread is in an ``atomic()`` that no TestCase has opened."""
+    return any(
+        not getattr(block, "_from_testcase", False)
+        for connection in _connections()
+        for block in connection.atomic_blocks
+    )
+
+
 def close_all(but: Container[Any] = ()) -> None:
     for connection in _connections():
         if connection not in but:

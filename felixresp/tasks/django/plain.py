@@ -18,10 +18,14 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from felixresp.worker.failures import warn
+
 if TYPE_CHECKING:
     from felixresp.tasks.app import App
+    from felixresp.tasks.message import Message
 
 T = TypeVar("T")
+_warned: set[str] = set()  # The tasks that have had a step in a transaction.
 
 
 def prepare_worker(app: App) -> None:
@@ -64,6 +68,21 @@ def outside_the_loop(function: Callable[[], T]) -> T:
     with ThreadPoolExecutor(1) as thread:
         result: T = thread.submit(database.call_in_transactions, function).result()
     return result
+
+
+def warn_in_atomic(message: Message, step: str) -> None:
+    """Warn of a step that begins in a transaction, once for each task."""
+    if message.task in _warned or not (database := _database()):
+        return
+    if database.is_in_atomic():
+        _warned.add(message.task)
+        warn(
+            "job %s of %s runs the step %r inside atomic(): after a rollback it would"
+            " still count as done; move atomic() into the step's function",
+            message.id,
+            message.task,
+            step,
+        )
 
 
 def _database() -> Any:

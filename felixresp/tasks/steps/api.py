@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Iterable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, ParamSpec, TypeVar, overload
 
 from felixresp.tasks.errors import JobFailed, StepError
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
-Duration = float | timedelta
+When = float | timedelta | datetime  # A duration, or the time at which it ends.
 
 
 class JoinOptions(NamedTuple):
@@ -98,27 +98,52 @@ class StepMethods:
     ) -> list[Any]:
         return await self._steps.agather(name, calls, JoinOptions(return_exceptions))
 
-    def sleep(self, name: str, duration: Duration) -> None:
-        """Wait, counting from the first time that this step was reached."""
+    def sleep(self, name: str, duration: When) -> None:
+        """Wait until a time, or for a duration since this step was first reached."""
         self._steps.wait(self._steps.sleep, name, duration)
 
-    async def asleep(self, name: str, duration: Duration) -> None:
+    async def asleep(self, name: str, duration: When) -> None:
         await self._steps.await_(self._steps.sleep, name, duration)
 
     @overload
-    def wait_for(self, name: str, type: type[R], *, timeout: Duration) -> R: ...
+    def wait_for(
+        self, name: str, type: type[R], *, timeout: When, signal: str | None = None
+    ) -> R: ...
     @overload
-    def wait_for(self, name: str, type: object, *, timeout: Duration) -> Any: ...
-    def wait_for(self, name: str, type: object, *, timeout: Duration) -> Any:  # noqa: A002
-        """Return the value of the first ``Job.signal(name)``. Raises TimeoutError."""
-        return self._steps.wait(self._steps.wait_for, name, type, timeout)
+    def wait_for(
+        self, name: str, type: object, *, timeout: When, signal: str | None = None
+    ) -> Any: ...
+    def wait_for(
+        self,
+        name: str,
+        type: object,  # noqa: A002
+        *,
+        timeout: When,
+        signal: str | None = None,
+    ) -> Any:
+        """Return the first value of ``Job.signal()`` that fits the type. The signal
+        has the step's name, unless ``signal`` is given. Raises TimeoutError."""
+        return self._steps.wait(self._steps.wait_for, name, type, timeout, signal)
 
     @overload
-    async def await_for(self, name: str, type: type[R], *, timeout: Duration) -> R: ...
+    async def await_for(
+        self, name: str, type: type[R], *, timeout: When, signal: str | None = None
+    ) -> R: ...
     @overload
-    async def await_for(self, name: str, type: object, *, timeout: Duration) -> Any: ...
-    async def await_for(self, name: str, type: object, *, timeout: Duration) -> Any:  # noqa: A002
-        return await self._steps.await_(self._steps.wait_for, name, type, timeout)
+    async def await_for(
+        self, name: str, type: object, *, timeout: When, signal: str | None = None
+    ) -> Any: ...
+    async def await_for(
+        self,
+        name: str,
+        type: object,  # noqa: A002
+        *,
+        timeout: When,
+        signal: str | None = None,
+    ) -> Any:
+        return await self._steps.await_(
+            self._steps.wait_for, name, type, timeout, signal
+        )
 
     def set_progress(self, value: object) -> None:
         """Any JSON, for ``Job.progress`` and the dashboard."""

@@ -8,10 +8,11 @@ import threading
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from felixresp.tasks.errors import JobFailed, seconds
-from felixresp.tasks.steps.api import Duration, JoinOptions
+from felixresp.tasks.errors import JobFailed
+from felixresp.tasks.steps.api import JoinOptions, When
 from felixresp.tasks.steps.checks import checked_calls
 from felixresp.tasks.steps.values import progress_json
+from felixresp.tasks.steps.waits import deadline_ms, signal_name
 from felixresp.worker.failures import Failure, warn
 
 if TYPE_CHECKING:
@@ -58,12 +59,13 @@ class DirectSteps:
                 results.append(_failed(error, options.return_exceptions))
         return results
 
-    def sleep(self, _: str, duration: Duration) -> None:
-        seconds("duration", duration)
+    def sleep(self, _: str, duration: When) -> None:
+        deadline_ms("duration", duration)
 
-    def wait_for(self, name: str, _: object, timeout: Duration) -> Any:
-        seconds("timeout", timeout)
-        msg = f"no signal {name!r} can reach a task that is called directly"
+    def wait_for(self, name: str, _: object, timeout: When, signal: str | None) -> Any:
+        deadline_ms("timeout", timeout)
+        signal = signal_name(name, signal)
+        msg = f"no signal {signal!r} can reach a task that is called directly"
         raise TimeoutError(msg)
 
     def set_progress(self, value: object) -> None:

@@ -52,6 +52,9 @@ class Memory:
         self.job_id, self.attempt = job_id, delivery.attempt
         self.key = steps_key(self.stream, job_id)
         self.fields: dict[str, str] = {}
+        self.received: dict[
+            str, str
+        ] = {}  # The step that took each signal in this run.
         self._pool, self._delivery, self._asking = pool, delivery, asking
         claim = delivery.claim_ms, "IDS", 1, delivery.receipt
         self._extend: Command = "XEXTEND", self.stream, GROUP, *claim

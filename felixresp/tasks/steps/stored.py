@@ -16,6 +16,7 @@ from felixresp.client.round_trips import Command
 from felixresp.client.step_format import is_error, join_key, open_joins
 from felixresp.tasks import hooks
 from felixresp.tasks.codec import Codec
+from felixresp.tasks.django.plain import warn_in_atomic
 from felixresp.tasks.errors import ChildFailed, StepError, Suspended
 from felixresp.tasks.steps import attempts, checks, concurrency, values, waits
 from felixresp.tasks.steps.api import JoinOptions
@@ -119,6 +120,7 @@ class StoredSteps:
         codec, record = self._find(name, function, handled)
         if not record:
             self._check_claim()
+            warn_in_atomic(self._message, name)
             while self._waits_to_give_back() and not concurrency.is_in_event_loop():
                 time.sleep(_PAUSE_S)
             began_s, token = time.time(), is_in_step.set(True)
@@ -256,6 +258,9 @@ class StoredSteps:
             await asyncio.sleep(0)  # A second wait is noticed before this one begins.
             if handled:
                 await self.in_thread(self._store_failures, handled)
+            # The results of a join may take too long to decode in the event loop.
+            if self._has_ended(name) and wait != self._gather:
+                return wait(name, *args)
             return await self.in_thread(wait, name, *args)
 
     @contextmanager
@@ -270,12 +275,14 @@ class StoredSteps:
         try:
             yield
         except ChildFailed as error:
-            memory = self.state.memory
-            is_stored = memory is not None and f"step:{name}" in memory.fields
-            self._note_failure(name, error, is_stored=is_stored)
+            self._note_failure(name, error, is_stored=self._has_ended(name))
             raise
         finally:
             self._wait = ""
+
+    def _has_ended(self, name: str) -> bool:
+        memory = self.state.memory
+        return memory is not None and f"step:{name}" in memory.fields
 
     async def in_thread(self, function: Callable[..., T], *args: Any) -> T:
         return await self.state.in_thread(function, *args)

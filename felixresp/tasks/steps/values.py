@@ -12,6 +12,7 @@ from typing import Any
 from pydantic_core import to_json
 
 from felixresp.tasks.codec import Codec
+from felixresp.tasks.codec.results import ResultCodec
 from felixresp.tasks.errors import InvalidStepResult, SerializationError
 
 
@@ -25,14 +26,14 @@ def codec_of(function: Callable[..., object], name: str) -> Codec:
     if not inspect.isroutine(function):
         function = type(function).__call__
     is_python = inspect.isfunction(getattr(function, "__func__", function))
-    return Codec(function, label) if is_python else codec_for(Any, label)
+    return ResultCodec(function, label) if is_python else codec_for(Any, label)
 
 
 def codec_for(hint: object, name: str) -> Codec:
     def returning() -> None: ...
 
     returning.__annotations__ = {"return": hint}
-    return Codec(returning, name)
+    return ResultCodec(returning, name)
 
 
 def record_of(text: str) -> str:

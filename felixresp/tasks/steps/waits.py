@@ -1,50 +1,161 @@
-"""Sleeps and waits for a signal. Each raises Suspended until it is over."""
+"""Sleeps and waits for a signal. Each raises Suspended until it is over.
+
+Only the job knows a signal's type. So senders store each different value in a field of
+its own, and the wait takes the first that fits. If none does, they are deleted along
+with the suspension: a new signal would abort that, so no good value goes with them.
+"""
 
 from __future__ import annotations
 
 import json
 import time
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from felixresp.tasks.errors import Suspended, seconds
-from felixresp.tasks.steps import values
-from felixresp.tasks.steps.api import Duration
+from felixresp.client.round_trips import Command
+from felixresp.client.step_format import signal_fields
+from felixresp.tasks.codec import Codec
+from felixresp.tasks.errors import YEAR_S, SerializationError, StepError, Suspended
+from felixresp.tasks.steps import checks, values
+from felixresp.tasks.steps.api import When
 from felixresp.tasks.steps.memory import Memory
+from felixresp.worker.failures import warn
 
-_DAY_S = 86_400
+_HOUR_S, _DAY_S = 3600, 86_400
+# Of text that is no JSON, and of a validator that expects another value. Other errors,
+# such as that of a validator's database, fail the attempt and keep the signal.
+_MISFITS = (
+    ArithmeticError,
+    AttributeError,
+    LookupError,
+    RecursionError,
+    TypeError,
+    ValueError,
+)
 
 
-def sleep(memory: Memory, name: str, duration: Duration) -> None:
-    if memory.is_new(name, "sleep"):
-        left_s = _left(memory, name, "sleep", "duration", duration)
-        if left_s > 0:
-            msg = f"sleeping in {name}"
-            raise Suspended(msg, left_s, sleep=name)
-        memory.remember(f"step:{name}", "")
+def sleep(memory: Memory, name: str, duration: When) -> None:
+    if not memory.is_new(name, "sleep"):
+        return
+    if not memory.began(name):
+        memory.begin(name, "sleep", until=deadline_ms("duration", duration))
+    if (left_s := _left_s(memory, name)) > 0:
+        reason, is_absolute = f"sleeping in {name}", isinstance(duration, datetime)
+        raise Suspended(reason, left_s, sleep=name, is_absolute=is_absolute)
+    memory.remember(f"step:{name}", "")
 
 
-def wait_for(memory: Memory, name: str, hint: object, timeout: Duration) -> Any:
-    codec = values.codec_for(hint, f"the signal {name!r}")
+def wait_for(
+    memory: Memory, name: str, hint: object, timeout: When, signal: str | None
+) -> Any:
+    signal = signal_name(name, signal)
+    codec = values.codec_for(hint, f"the signal {signal!r}")
     with values.not_retried():
         codec.check_result()
     if memory.is_new(name, "wait_for"):
-        left_s = _left(memory, name, "wait_for", "timeout", timeout)
-        (signal,) = memory.write(("HGET", memory.key, f"signal:{name}"))
-        if not signal and left_s > 0:
-            reason = f"waiting for the signal {name}"
-            raise Suspended(reason, min(left_s, _DAY_S))
-        memory.remember(f"step:{name}", values.record_of(signal) * bool(signal))
+        if earlier := memory.received.get(signal):
+            msg = (
+                f"the step {name!r} waits for the signal {signal!r}, which {earlier!r}"
+                " has received already: in a loop, number the signals too"
+            )
+            raise StepError(msg)
+        if not memory.began(name):
+            memory.begin(name, "wait_for", until=deadline_ms("timeout", timeout))
+        _receive(memory, name, signal, codec)
     if not (record := memory.fields[f"step:{name}"]):
-        msg = f"no signal {name!r} has come within the timeout"
+        msg = f"no signal {signal!r} has come within the timeout"
         raise TimeoutError(msg)
+    memory.received[signal] = name
     return codec.decode_result(json.loads(record))
 
 
-def _left(
-    memory: Memory, name: str, kind: str, option: str, duration: Duration
-) -> float:
-    """Only the first run's duration counts: it may be the time to a deadline."""
-    began = memory.began(name) or memory.begin(
-        name, kind, until=(time.time() + seconds(option, duration)) * 1000
-    )
+def signal_name(step: str, signal: str | None) -> str:
+    """Return the name of the signal that a step waits for."""
+    if signal is None:
+        return step
+    if not checks.is_name(signal):
+        msg = (
+            f"the signal of the step {step!r} is {signal!r:.300}:"
+            f" pass 1 to {checks.NAME_MAX} characters"
+        )
+        raise StepError(msg)
+    return signal
+
+
+def deadline_ms(option: str, when: When) -> float:
+    """Return the Unix time at which a wait from now on ends. Raises ValueError."""
+    now, left = datetime.now(UTC), when
+    if isinstance(left, datetime) and left.utcoffset() is not None:
+        left = left - now
+    if isinstance(left, timedelta):
+        left = left.total_seconds()
+    if not (isinstance(left, int | float) and left <= YEAR_S):
+        msg = (
+            f"{option} is {when!r}: pass seconds, a timedelta or a datetime with"
+            " tzinfo, at most a year ahead"
+        )
+        raise ValueError(msg)
+    return (now.timestamp() + max(left, 0)) * 1000
+
+
+def _left_s(memory: Memory, name: str) -> float:
+    """Return the seconds to the deadline that the wait's first run has stored."""
+    began = json.loads(memory.fields[f"began:{name}"])
     return float(began["until"]) / 1000 - time.time()
+
+
+def _receive(memory: Memory, name: str, signal: str, codec: Codec) -> None:
+    """Store the first value that fits, or the timeout, or else raise Suspended."""
+    left_s = _left_s(memory, name)
+    record, misfits = _first_fit(memory, signal, codec)
+    notes = _notes_for_senders(memory, name, signal)
+    if record or left_s <= 0:
+        memory.remember(f"step:{name}", record, *_deleting(memory, list(notes)))
+        for field in notes:
+            memory.fields.pop(field, None)
+        return
+    for field, text in notes.items():
+        memory.remember(field, text)
+    # A sender of 0.4.0 wakes no job that is past a step with the signal's name.
+    look_s = _HOUR_S if f"step:{signal}" in memory.fields else _DAY_S
+    reason = f"waiting for the signal {signal}"
+    raise Suspended(reason, min(left_s, look_s), writes=_deleting(memory, misfits))
+
+
+def _first_fit(memory: Memory, signal: str, codec: Codec) -> tuple[str, list[str]]:
+    """Return the record of the first good value, if any, and the fields before it."""
+    fields = signal_fields(signal)
+    (texts,) = memory.write(("HMGET", memory.key, *fields))
+    misfits: list[str] = []
+    for field, text in zip(fields, texts, strict=True):
+        if text is None:
+            continue
+        try:
+            codec.decode_result({"return_value": json.loads(text)})
+        except _MISFITS as error:
+            cause = type(error).__name__  # Its message may quote the value.
+            if isinstance(error, SerializationError):
+                cause = str(error).partition(f"{signal!r}: ")[2]
+            message = "job %s drops a signal %r that does not fit its type: %.300r"
+            warn(message, memory.job_id, signal, cause)
+            misfits.append(field)
+        else:
+            return values.record_of(text), misfits
+    return "", misfits
+
+
+def _notes_for_senders(memory: Memory, name: str, signal: str) -> dict[str, str]:
+    """Return the fields that make senders wake a step with another name."""
+    if signal == name:
+        return {}
+    notes = {f"awaited:{signal}": name}
+    began = memory.began(signal)
+    if f"step:{signal}" not in memory.fields and (not began or "alias_of" in began):
+        # A sender of 0.4.0 looks for an unfinished step with the signal's name.
+        own = json.loads(memory.fields[f"began:{name}"])
+        notes[f"began:{signal}"] = json.dumps(own | {"alias_of": name})
+    return notes
+
+
+def _deleting(memory: Memory, fields: list[str]) -> list[Command]:
+    return [("HDEL", memory.key, *fields)] if fields else []

@@ -93,6 +93,8 @@ def _read(steps: Steps, stream: str, job_id: str) -> RoundTrips[None]:
         )
         for name, text in fields_of(flat).items():
             one = json.loads(text)
+            if "alias_of" in one:  # It is only there for senders of signals.
+                continue
             at, count = int(one["at"]), int(one.get("count", 0))
             began.append((at, name.removeprefix("began:"), str(one["kind"]), count))
         if cursor == "0":

@@ -27,6 +27,7 @@ from felixresp.tasks import (
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.sentry import instrument
+from tests.docs.rules import Rule, signed_in
 from tests.support.waiting import until
 
 from .django_project import (
@@ -499,6 +500,22 @@ def test_a_task_is_signalled_and_cancelled_through_its_job(worker, sent):
 
     assert approve.get_result(first.id).return_value is True
     assert approve.get_result(second.id).errors[0].exception_class is JobCancelled
+
+
+@pytest.mark.parametrize("keys", ["*", "*mail*"])
+def test_a_job_is_found_in_another_queue(app, worker, server, client, keys):
+    moved = approve.using(queue_name="mail")
+    first, second = moved.enqueue(), moved.enqueue()
+    Rule("", "", [f"~{keys}", "+@all"]).create(client)
+    app.url = signed_in(server.url)
+
+    approve.get_job(first.id).signal("ok", True)
+    assert approve.get_job(second.id).cancel(any_state=True)
+    assert approve.get_result(second.id).status == "FAILED"
+    app.url = server.url
+    worker.run_until_empty()
+
+    assert approve.get_result(first.id).return_value is True
 
 
 def test_a_direct_call_gathers_without_a_server(app):

@@ -15,7 +15,6 @@ from threading import Event
 import pytest
 
 from felixresp.tasks import (
-    JobFailed,
     SerializationError,
     StepError,
     Suspended,
@@ -241,15 +240,6 @@ def test_a_timeout_is_final(app, worker):
     assert (job.result(0), seen) == (None, ["timeout"] * 2)
 
 
-def test_a_signal_of_another_type_names_itself(review, worker):
-    job = review.enqueue()
-    job.signal("verdict", 5)
-    worker.run_until_empty()
-
-    with pytest.raises(JobFailed, match=r"SerializationError.*the signal 'verdict'"):
-        job.result(0)
-
-
 def test_a_bad_signal_changes_nothing(review, queues):
     job = review.enqueue()
 
@@ -386,9 +376,10 @@ async def _nothing() -> None: ...
         ),
         (lambda job: job.step("", int), "1 to 200 characters"),
         (lambda job: job.sleep(7, 1), "1 to 200 characters"),
+        (lambda job: job.wait_for("a", int, timeout=1, signal=""), "1 to 200"),
         (lambda job: job.step("a", 5), "'a' takes a function"),
         (lambda job: job.step("a", _nothing), "'a' is async: await astep"),
-        (lambda job: job.step("a", lambda: {1}), "the result of the step 'a'"),
+        (lambda job: job.step("a", lambda: [object()]), "the result of the step 'a'"),
         (lambda job: job.wait_for("a", type(job), timeout=1), "the signal 'a'"),
     ],
 )
@@ -408,7 +399,9 @@ def test_misuse_is_not_retried(app, worker, misuse, message):
     ("mistake", "error"),
     [
         (lambda job: job.sleep("a", timedelta(days=400)), ValueError),
-        (lambda job: job.sleep("a", -1), ValueError),
+        (lambda job: job.sleep("a", float("nan")), ValueError),
+        (lambda job: job.sleep("a", datetime.fromisoformat("2020-01-01")), ValueError),
+        (lambda job: job.sleep("a", datetime.now(UTC) + 400 * DAY), ValueError),
         (lambda job: job.wait_for("a", int, timeout=None), ValueError),
         (lambda job: job.set_progress({1}), SerializationError),
         (lambda job: job.gather("a", [5]), TypeError),

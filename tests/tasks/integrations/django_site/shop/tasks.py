@@ -1,8 +1,10 @@
 import time
 
 from asgiref.sync import sync_to_async
+from django.db import transaction
 from jobs import app
 
+from felixresp.tasks import current_job
 from shop.database.base import opened
 from shop.models import Order
 
@@ -32,6 +34,14 @@ async def stall():
 @app.task(name="fail", max_attempts=1)
 def fail():
     raise ValueError
+
+
+@app.task(name="steps", max_attempts=1)
+def steps():
+    current_job().step("outside", transaction.atomic(Order.objects.count))
+    with transaction.atomic():
+        current_job().step("inside", Order.objects.count)
+        current_job().step("again", Order.objects.count)
 
 
 @app.on_failure

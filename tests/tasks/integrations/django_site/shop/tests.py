@@ -5,7 +5,7 @@ from jobs import app
 
 from felixresp.tasks.testing import InlineWorker
 from shop.models import Order
-from shop.tasks import acount, count, fail
+from shop.tasks import acount, count, fail, steps
 
 
 class InTheTestsTransaction(TestCase):
@@ -26,3 +26,12 @@ class InTheTestsTransaction(TestCase):
 
         assert [job.result(0) for job in jobs] == [2, 2, 2]
         assert await Order.objects.acount() == 2
+
+    def test_only_a_step_in_the_tasks_own_transaction_warns(self):
+        job = steps.enqueue()
+        with self.assertLogs("felixresp.worker", "WARNING") as logs:
+            InlineWorker(app).run_until_empty()
+
+        (line,) = logs.output
+        assert "the step 'inside' inside atomic()" in line
+        assert job.result(0) is None

@@ -1,0 +1,108 @@
+"""Values of the standard library's types as JSON, with their types beside them.
+
+The types mirror the value: None for plain JSON, ``[name, ...]`` for a scalar, and
+``[name, [types of the members]]`` for a container. A name is only looked up in the
+tables here.
+"""
+
+from __future__ import annotations
+
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from fractions import Fraction
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from math import isfinite
+from pathlib import Path, PurePosixPath, PureWindowsPath
+from typing import Any
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+from pydantic_core import SchemaValidator, core_schema, to_jsonable_python
+
+Types = list[Any] | None
+
+
+def _base64(value: bytes) -> str:
+    return urlsafe_b64encode(value).decode()
+
+
+_AS_TEXT = (
+    *(UUID, Decimal, Fraction, complex, float),
+    *(Path, PurePosixPath, PureWindowsPath),
+    *(IPv4Address, IPv4Network, IPv6Address, IPv6Network),
+)
+_DURATION = SchemaValidator(core_schema.timedelta_schema())
+# How each is written and read. In pydantic's forms, which a later annotation can read.
+_SCALARS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
+    **{kind: (str, kind) for kind in _AS_TEXT},
+    datetime: (datetime.isoformat, datetime.fromisoformat),
+    date: (date.isoformat, date.fromisoformat),
+    time: (time.isoformat, time.fromisoformat),
+    timedelta: (to_jsonable_python, _DURATION.validate_python),
+    bytes: (_base64, urlsafe_b64decode),
+    bytearray: (_base64, lambda text: bytearray(urlsafe_b64decode(text))),
+}
+_MAPPINGS = dict, OrderedDict, Counter
+_KINDS = {*_SCALARS, *_MAPPINGS, list, tuple, set, frozenset, deque}
+_BY_NAME: dict[str, Any] = {kind.__name__: kind for kind in _KINDS}
+
+
+class UnknownType(TypeError):
+    """Its argument is the name of a class that the tables lack."""
+
+
+def dump(value: Any) -> tuple[Any, Types]:
+    """Return JSON data and its types. A subclass counts as its base class."""
+    if value is None or isinstance(value, str | int):
+        return value, None
+    if isinstance(value, float) and isfinite(value):
+        return value, None
+    kind = next((one for one in type(value).__mro__ if one in _KINDS), None)
+    if kind is None:
+        raise UnknownType(type(value).__name__)
+    if kind not in _SCALARS:
+        return _dump_container(kind, value)
+    write, _ = _SCALARS[kind]
+    if kind is datetime and isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key:
+        return write(value), [kind.__name__, value.tzinfo.key]
+    return write(value), [kind.__name__]
+
+
+def load(data: Any, types: Types) -> Any:
+    """Return the value that ``dump`` was given."""
+    if types is None:
+        return data
+    name, *details = types
+    kind = _BY_NAME[name]
+    if kind in _SCALARS:
+        _, read = _SCALARS[kind]
+        return _in_zone(read(data), ZoneInfo(*details)) if details else read(data)
+    members = data.values() if isinstance(data, dict) else data
+    if details:
+        members = [load(*pair) for pair in zip(members, details[0], strict=True)]
+    if isinstance(data, dict):
+        members = zip(data, members, strict=True)
+    return kind(dict(members) if kind in _MAPPINGS else members)
+
+
+def _dump_container(kind: type, value: Any) -> tuple[Any, Types]:
+    """Dump each member. A mapping with other keys than text is a list of pairs."""
+    members = value
+    is_object = kind in _MAPPINGS and all(isinstance(key, str) for key in value)
+    if kind in _MAPPINGS:
+        members = value.values() if is_object else map(list, value.items())
+    dumped = [dump(member) for member in members]
+    parts, types = [part for part, _ in dumped], [one for _, one in dumped]
+    data = dict(zip(value, parts, strict=True)) if is_object else parts
+    if any(types):
+        return data, [kind.__name__, types]
+    return data, None if type(data) is kind else [kind.__name__]
+
+
+def _in_zone(moment: datetime, zone: ZoneInfo) -> datetime:
+    """Give a time its zone back. astimezone() would move one that the clocks skip."""
+    local = moment.replace(tzinfo=zone)
+    return local if local.utcoffset() == moment.utcoffset() else moment.astimezone(zone)

@@ -1,0 +1,74 @@
+"""Read from several queues, of which some may be forbidden or unavailable."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+from typing import Any
+
+from redis.exceptions import NoPermissionError, RedisError
+
+from felixresp.client.round_trips import Command
+from felixresp.tasks.connection import ConnectionPool, Deadline, is_outage, until
+
+Reads = Mapping[str, Sequence[Command]]  # By the name of a queue or stream.
+Replies = dict[str, list[Any]]
+
+_REPLY_S = 0.5
+_THREADS = 32
+_UNAVAILABLE_S, _FORBIDDEN_S = 10, 600  # How long poll() skips such a queue.
+
+
+def probe(pool: ConnectionPool, reads: Reads) -> Replies:
+    """Return the replies of those that answer promptly, usually in one round trip."""
+    replies = _try(pool, reads) if reads else {}
+    if not replies and len(reads) > 1:  # One shard holds up a whole connection.
+        with ThreadPoolExecutor(_THREADS) as threads:
+            for own in threads.map(lambda one: _try(pool, {one: reads[one]}), reads):
+                replies |= own
+    return replies
+
+
+def poll(pool: ConnectionPool, reads: Reads) -> Replies:
+    """Probe only those that have not just cost a wait, or an entry in the ACL log."""
+    now, skipped = time.monotonic(), pool.skipped_until
+    due = {name: reads[name] for name in reads if skipped.get(name, now) <= now}
+    replies = probe(pool, due)
+    for name in due:
+        if name not in replies:
+            skipped[name] = time.monotonic() + _UNAVAILABLE_S
+        elif all(isinstance(reply, NoPermissionError) for reply in replies[name]):
+            skipped[name] = now + _FORBIDDEN_S
+    return replies
+
+
+def first_value(pool: ConnectionPool, keys: Mapping[str, str]) -> str | None:
+    """Return the string that one of these queues has under its key. This waits for an
+    unavailable queue only if no other has it, and raises if all are forbidden."""
+    reads = {queue: [("MGET", key)] for queue, key in keys.items()}
+    prompt = poll(pool, reads) if len(reads) > 1 else {}
+    errors = []
+    for queue in [*prompt, *(one for one in reads if one not in prompt)]:
+        (reply,) = prompt.get(queue) or pool.send(reads[queue])
+        if isinstance(reply, Exception):
+            errors.append(reply)
+        elif reply[0]:
+            return str(reply[0])
+    if len(errors) == len(reads):
+        raise errors[0]
+    return None
+
+
+def _try(pool: ConnectionPool, reads: Reads) -> Replies:
+    """Send the reads once. Return nothing if any is not answered."""
+    now = time.monotonic()
+    try:
+        with until(Deadline(resend=now, reply=now + _REPLY_S)):
+            replies = iter(pool.send([one for own in reads.values() for one in own]))
+    except (RedisError, OSError) as error:
+        if not is_outage(error):
+            raise
+        return {}
+    return {name: list(islice(replies, len(own))) for name, own in reads.items()}
