@@ -1,0 +1,113 @@
+"""A stored exception is caught by the same clause, with its message and attributes."""
+
+from __future__ import annotations
+
+import io
+import json
+import sqlite3
+import subprocess
+import sys
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
+from http import HTTPStatus
+from traceback import format_exception
+from urllib.error import HTTPError, URLError
+
+import pytest
+from pydantic import TypeAdapter, ValidationError
+
+from felixresp.tasks import StepError
+from felixresp.tasks.steps.failures.records import exception_of, failure_record
+
+
+class Refused(ValueError):
+    def __init__(self, *, detail):
+        super().__init__("refused")
+        self.detail = detail
+
+
+@dataclass(frozen=True, slots=True)
+class Frozen(Exception):
+    code: int
+
+
+def replayed(error, old="", new=""):
+    return exception_of("pay", json.loads(failure_record(error).replace(old, new)))
+
+
+@pytest.mark.parametrize(
+    ("error", "attributes"),
+    [
+        (KeyError("to"), "args"),
+        (FileNotFoundError(2, "no such file", "a.txt"), "errno filename"),
+        (ConnectionError("503"), "errno args"),
+        (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "invalid"), "object start"),
+        (json.JSONDecodeError("bad", "{", 1), "pos doc"),
+        (subprocess.CalledProcessError(3, ["ls"], b"out"), "returncode cmd stdout"),
+        (sqlite3.IntegrityError("twice"), "args"),
+        (URLError(TimeoutError("slow")), "reason"),
+        (ExceptionGroup("both", [KeyError(1), OSError(2, "b")]), "exceptions"),
+        (Frozen(7), "code"),
+        (Refused(detail={1: (Decimal("1.50"), HTTPStatus.GONE, "\udc80")}), "detail"),
+        (Refused(detail=[datetime(2030, 1, 2, tzinfo=UTC), {None}]), "detail"),
+    ],
+)
+def test_an_exception_comes_back(error, attributes):
+    again = replayed(error)
+
+    assert (type(again), str(again)) == (type(error), str(error))
+    for name in attributes.split():
+        assert repr(getattr(again, name)) == repr(getattr(error, name))
+
+
+@pytest.mark.parametrize("detail", [object(), "x" * 100_000], ids=["object", "large"])
+def test_an_attribute_that_was_not_kept_is_named(detail):
+    again = replayed(replayed(Refused(detail=detail)))
+
+    assert isinstance(again, Refused)
+    assert format_exception(again)[-1].endswith("Refused: refused\n")
+    assert not hasattr(again, "other")
+    with pytest.raises(StepError, match="'detail' of the Refused from the step 'pay'"):
+        _ = again.detail
+
+
+def test_an_http_error_keeps_its_code():
+    with HTTPError("http://bank/", 402, "Pay", {}, io.BytesIO()) as error:
+        again = replayed(error)
+
+    assert (isinstance(again, HTTPError), again.code) == (True, 402)
+    assert format_exception(again)[-1].endswith("HTTP Error 402: Pay\n")
+    with pytest.raises(StepError, match="'read'"):
+        again.read()
+
+
+def test_a_validation_error_keeps_its_errors():
+    with pytest.raises(ValidationError) as raised:
+        TypeAdapter(list[int]).validate_python([1, "x"])
+
+    assert replayed(raised.value).errors() == raised.value.errors(include_url=False)
+
+
+def test_a_class_that_each_run_defines_is_found():
+    def define():
+        class Local(Exception): ...
+
+        return Local
+
+    first, second = define(), define()
+
+    assert isinstance(replayed(first("a")), second)
+
+
+def test_a_moved_class_is_found_and_nothing_is_imported():
+    again = replayed(Refused(detail=1), __name__, "this")
+
+    assert (type(again), "this" in sys.modules) == (Refused, False)
+
+
+def test_an_unknown_class_is_caught_by_its_bases():
+    again = replayed(Refused(detail=1), "Refused", "Gone")
+
+    assert (type(again).__name__, type(again).__bases__) == ("Gone", (ValueError,))
+    assert again.detail == 1

@@ -1,0 +1,444 @@
+"""A failure that the task has handled is final. Any other is retried."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+
+import pytest
+
+from felixresp.tasks import ChildFailed, Retry, StepError, current_job
+
+
+class Declined(Exception): ...
+
+
+class Shop:
+    """Each step has its name as its effect, once its ``failures`` are used up."""
+
+    def __init__(self):
+        self.effects, self.failures, self.error = [], Counter(charge=1), Declined
+
+    def effect(self, name: str) -> None:
+        if self.failures[name] > 0:
+            self.failures[name] -= 1
+            raise self.error
+        self.effects.append(name)
+
+    def do(self, name):
+        current_job().step(name, self.effect, name)
+
+    async def ado(self, name):
+        await current_job().astep(name, self.effect, name)
+
+
+@pytest.fixture
+def shop():
+    return Shop()
+
+
+@pytest.fixture
+def run(app, worker, shop):
+    """Run ``flow(shop)`` as a job, and return the outcomes of its attempts."""
+
+    def run(flow, **options):
+        def plain() -> None:
+            flow(shop)
+
+        async def awaiting() -> None:
+            await flow(shop)
+
+        body = awaiting if inspect.iscoroutinefunction(flow) else plain
+        app.task(name="flow", **options)(body).enqueue()
+        return [one.outcome for one in worker.run_until_empty() if one.task == "flow"]
+
+    return run
+
+
+# --- handlers
+
+
+def typed(shop):
+    try:
+        shop.do("charge")
+    except Declined:
+        shop.do("undo")
+        raise
+
+
+def bare(shop):
+    try:
+        shop.do("charge")
+    except:
+        shop.do("undo")
+        raise
+
+
+def wrapped(shop):
+    try:
+        shop.do("charge")
+    except Declined as error:
+        shop.do("undo")
+        current_job().sleep("pause", 60)
+        raise KeyError from error
+
+
+def guarded_finally(shop):
+    paid = []
+    try:
+        paid.append(shop.do("charge"))
+    finally:
+        if not paid:
+            shop.do("undo")
+
+
+def finally_with_a_flag(shop):
+    last = "undo"
+    try:
+        shop.do("charge")
+        last = "ship"
+    finally:
+        shop.do(last)
+
+
+def exit_stack(shop):
+    with ExitStack() as undo:
+        undo.callback(shop.do, "undo")
+        shop.do("charge")
+        undo.pop_all()
+
+
+def in_a_pool(shop):
+    with ThreadPoolExecutor(2) as pool:
+        try:
+            pool.submit(shop.do, "charge").result()
+        except Declined:
+            pool.submit(shop.do, "undo").result()
+            raise
+
+
+def inspected_future(shop):
+    with ThreadPoolExecutor(2) as pool:
+        if error := pool.submit(shop.do, "charge").exception():
+            shop.do("undo")
+            raise error
+
+
+async def gathered(shop):
+    try:
+        await asyncio.gather(shop.ado("charge"))
+    except Declined:
+        await asyncio.gather(shop.ado("undo"))
+        raise
+
+
+async def returned_exceptions(shop):
+    (error,) = await asyncio.gather(shop.ado("charge"), return_exceptions=True)
+    if error:
+        await shop.ado("undo")
+        raise error
+
+
+async def task_group(shop):
+    try:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(shop.ado("charge"))
+    except* Declined:
+        await shop.ado("undo")
+        raise
+
+
+async def own_timeout(shop):
+    async def charge() -> None:
+        if shop.failures.pop("charge", 0):
+            limit.reschedule(0)
+            await asyncio.Event().wait()
+        shop.effect("charge")
+
+    try:
+        async with asyncio.timeout(None) as limit:
+            await current_job().astep("charge", charge)
+    except TimeoutError:
+        await shop.ado("undo")
+        raise
+
+
+@pytest.mark.parametrize(
+    "flow",
+    [
+        typed,
+        bare,
+        wrapped,
+        guarded_finally,
+        finally_with_a_flag,
+        exit_stack,
+        in_a_pool,
+        inspected_future,
+        gathered,
+        returned_exceptions,
+        task_group,
+        own_timeout,
+    ],
+)
+def test_what_was_undone_is_never_charged(run, shop, worker, queues, flow):
+    assert run(flow) == ["dead"]
+    queues.redrive()
+
+    assert [one.outcome for one in worker.run_until_empty()] == ["dead"]
+    assert shop.effects == ["undo"]
+    reason = queues.dead()[0]["reason"]
+    assert ("--from-start" in reason, "raise Retry" in reason) == (True, True)
+
+
+@pytest.mark.parametrize("error", [Declined, Retry])
+def test_an_undo_that_fails_is_retried(run, shop, error):
+    def flow(shop):
+        try:
+            shop.do("charge")
+        except Declined:
+            shop.error = error
+            shop.do("undo")
+
+    shop.failures["undo"] = 2
+
+    assert (run(flow), shop.effects) == (["retry", "retry", "done"], ["undo"])
+
+
+# --- no handlers
+
+
+def cleanup(shop):
+    try:
+        shop.do("charge")
+    finally:
+        shop.do("other")
+
+
+async def async_cleanup(shop):
+    try:
+        await shop.ado("charge")
+    finally:
+        await asyncio.sleep(0)
+        await asyncio.shield(shop.ado("other"))
+
+
+def context_manager(shop):
+    @contextmanager
+    def cleaning():
+        try:
+            yield
+        finally:
+            shop.do("other")
+
+    with cleaning():
+        shop.do("charge")
+
+
+def one_thread_for_both(shop):
+    with ThreadPoolExecutor(1) as pool:
+        futures = [pool.submit(shop.do, name) for name in ("charge", "other")]
+        for future in futures:
+            future.result()
+
+
+async def awaited_later(shop):
+    charging = asyncio.create_task(shop.ado("charge"))
+    await asyncio.wait([charging])
+    await shop.ado("other")
+    await charging
+
+
+async def siblings(shop):
+    turn = asyncio.Lock()
+
+    async def part(name):
+        async with turn:
+            await asyncio.create_task(shop.ado(name))
+
+    error, _ = await asyncio.gather(
+        part("charge"), part("other"), return_exceptions=True
+    )
+    if error:
+        raise error
+
+
+def reporting(shop):
+    try:
+        shop.do("charge")
+    except Declined:
+        shop.do("other")
+        current_job().sleep("pause", 60)
+        raise Retry from None
+
+
+@pytest.mark.parametrize(
+    "flow",
+    [
+        cleanup,
+        async_cleanup,
+        context_manager,
+        one_thread_for_both,
+        awaited_later,
+        siblings,
+        reporting,
+    ],
+)
+def test_a_failure_without_an_undo_is_retried(run, shop, queues, flow):
+    shop.failures["charge"] = 2
+
+    assert run(flow) == ["retry", "retry", "done"]
+    assert (shop.effects, queues.step_keys()) == (["other", "charge"], [])
+
+
+def test_retry_forgets_only_the_failure_of_its_handler(run, shop):
+    def flow(shop):
+        try:
+            shop.do("first")
+        except Declined:
+            reporting(shop)
+
+    shop.failures["first"] = 1
+
+    assert (run(flow), shop.effects) == (["retry", "done"], ["other", "charge"])
+
+
+@pytest.mark.parametrize("is_in_step", [False, True])
+def test_no_undo_begins_for_a_retry(run, shop, is_in_step):
+    def flow(shop):
+        try:
+            (shop.do if is_in_step else shop.effect)("charge")
+        except Exception:
+            shop.do("undo")
+            raise
+
+    shop.error = Retry
+
+    assert (run(flow), shop.effects) == (["retry", "done"], ["charge"])
+
+
+def test_no_undo_begins_for_a_result_that_cannot_be_stored(run, shop, queues):
+    def flow(shop):
+        with suppress(StepError):
+            current_job().step("charge", lambda: object())  # noqa: PLW0108
+        shop.do("undo")
+
+    assert (run(flow), shop.effects) == (["dead"], [])
+    assert queues.dead()[0]["reason"].startswith("InvalidStepResult")
+
+
+def test_a_step_of_a_failure_hook_is_no_handler(app, run, shop):
+    app.on_failure(lambda *_: shop.do("other"))
+
+    assert run(lambda shop: shop.do("charge")) == ["retry", "done"]
+    assert shop.effects == ["other", "charge"]
+
+
+# --- children
+
+
+@pytest.fixture
+def children(app, shop):
+    task = app.task(name="child", queue="bank", max_attempts=1)(shop.effect)
+    calls = [task.prepare("pack"), task.prepare("charge")]
+    return lambda: current_job().gather("both", calls)
+
+
+def test_a_caught_child_stays_failed(run, shop, children, worker, queues):
+    def flow(shop):
+        try:
+            children()
+        except ChildFailed:
+            shop.do("undo")
+            raise
+        shop.do("ship")
+
+    assert run(flow) == ["dead"]
+    queues.redrive()
+
+    (attempt,) = worker.run_until_empty()
+    assert (type(attempt.error), shop.effects) == (ChildFailed, ["pack", "undo"])
+    assert str(attempt.error).startswith("1 of 2 jobs of the step both failed")
+
+
+@pytest.mark.parametrize("reports", [[], ["other"]])
+def test_retry_runs_the_failed_children_again(run, shop, children, queues, reports):
+    def flow(shop):
+        try:
+            children()
+        except ChildFailed:
+            list(map(shop.do, reports))
+            raise Retry from None
+
+    assert run(flow) == ["retry", "done"]
+    assert shop.effects == ["pack", *reports, "charge"]
+    assert queues.dead("bank") == queues.step_keys() == []
+
+
+def test_no_undo_begins_while_a_child_is_redriven(run, shop, children, queues):
+    def flow(shop):
+        try:
+            children()
+        except ChildFailed:
+            queues.redrive("bank")
+            shop.do("undo")
+
+    assert (run(flow), shop.effects) == (["done"], ["pack", "charge"])
+
+
+def test_a_parent_that_only_wraps_the_error_resumes(run, children, worker, queues):
+    def flow(_):
+        try:
+            children()
+        except ChildFailed:
+            raise KeyError from None
+
+    assert run(flow) == ["dead"]
+    queues.redrive("bank")
+
+    assert [one.outcome for one in worker.run_until_empty()] == ["done", "done"]
+
+
+# --- attempts
+
+
+def pages(shop):
+    for name in "abcd":
+        shop.do(name)
+
+
+def test_progress_resets_the_attempts_and_the_backoff(run, shop):
+    counted, attempts = [], []
+
+    def flow(shop):
+        attempts.append(current_job().attempt)
+        if attempts[-1] == 5:  # Before any step has read the count.
+            raise KeyError
+        pages(shop)
+
+    shop.failures.update(a=2, b=1, c=1, d=2)
+    outcomes = run(flow, max_attempts=3, backoff=lambda n: counted.append(n) or 0)
+
+    assert (outcomes[-1], attempts) == ("done", [*range(1, 9)])
+    assert counted == [1, 2, 1, 1, 2, 1, 2]
+
+
+def test_the_success_of_another_step_is_no_progress(run, shop):
+    def flow(shop):
+        shop.do(f"log {current_job().attempt}")
+        shop.do("charge")
+
+    shop.failures["charge"] = 99
+
+    assert run(flow, max_attempts=3) == ["retry", "retry", "dead"]
+
+
+@pytest.mark.parametrize(("limit", "first"), [(1, 1), (2, 4)])
+def test_a_redrive_gives_the_usual_attempts(run, shop, worker, queues, limit, first):
+    shop.failures.update(a=1, b=1, c=99)
+
+    assert len(run(pages, max_attempts=limit)) == first
+    queues.redrive()
+    assert len(worker.run_until_empty()) == limit
