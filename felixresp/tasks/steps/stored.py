@@ -23,7 +23,7 @@ from felixresp.tasks.steps.api import JoinOptions
 from felixresp.tasks.steps.children import Children
 from felixresp.tasks.steps.concurrency import Caller, is_in_step
 from felixresp.tasks.steps.direct import awaited
-from felixresp.tasks.steps.failures.cleanup import is_cleanup
+from felixresp.tasks.steps.failures.cleanup import is_cleanup, replaces
 from felixresp.tasks.steps.failures.handling import FailureHandling, ends_the_run
 from felixresp.tasks.steps.failures.records import exception_of
 from felixresp.tasks.steps.failures.tracker import StepFailure
@@ -74,7 +74,7 @@ class StoredSteps:
         if not isinstance(end, Suspended):
             outcome = end or error
             self.state.end = None  # Failure hooks may have steps.
-        elif not error or Failure(error).is_one_of(Suspended):
+        elif not error or Failure(error).is_one_of(Suspended) or replaces(error, end):
             outcome = end
         if self.failures and not isinstance(end, Suspended):
             self.failures.conclude(outcome)

@@ -104,6 +104,16 @@ def finally_with_a_flag(shop):
         shop.do(last)
 
 
+def finally_in_a_handler(shop):
+    try:
+        shop.do("charge")
+    except Declined as error:
+        try:
+            raise KeyError from error
+        finally:
+            shop.do("undo")
+
+
 def exit_stack(shop):
     with ExitStack() as undo:
         undo.callback(shop.do, "undo")
@@ -174,6 +184,7 @@ async def own_timeout(shop):
         wrapped,
         guarded_finally,
         finally_with_a_flag,
+        finally_in_a_handler,
         exit_stack,
         in_a_pool,
         inspected_future,
@@ -213,6 +224,15 @@ def test_an_undo_that_fails_is_retried(run, shop, error):
 def cleanup(shop):
     try:
         shop.do("charge")
+    finally:
+        shop.do("other")
+
+
+def wrapped_before_cleanup(shop):
+    try:
+        shop.do("charge")
+    except Declined:
+        raise KeyError from None
     finally:
         shop.do("other")
 
@@ -278,6 +298,7 @@ def reporting(shop):
     "flow",
     [
         cleanup,
+        wrapped_before_cleanup,
         async_cleanup,
         context_manager,
         one_thread_for_both,
@@ -327,6 +348,16 @@ def test_no_undo_begins_for_a_result_that_cannot_be_stored(run, shop, queues):
 
     assert (run(flow), shop.effects) == (["dead"], [])
     assert queues.dead()[0]["reason"].startswith("InvalidStepResult")
+
+
+def test_a_bare_except_does_not_turn_a_wait_into_a_failure(run):
+    def flow(_):
+        try:
+            current_job().sleep("pause", 60)
+        except BaseException:
+            raise Retry from None
+
+    assert run(flow) == ["done"]
 
 
 def test_a_step_of_a_failure_hook_is_no_handler(app, run, shop):

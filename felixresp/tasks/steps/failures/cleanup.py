@@ -39,6 +39,48 @@ def is_cleanup() -> bool:
     return False
 
 
+def has_left_its_handlers(error: BaseException) -> bool:
+    """In a cleanup: tell whether that surrounds the place where the error was raised.
+    Otherwise it is within a handler of the error."""
+    trace = error.__traceback__  # It begins in the last frame that has caught it.
+    if trace is None or trace.tb_frame not in stack():
+        return True
+    code, offset = trace.tb_frame.f_code, trace.tb_frame.f_lasti
+    if _look_back(code, offset) != "finally":
+        return False
+    starts = (
+        one for one in dis.get_instructions(code) if one.opname == "PUSH_EXC_INFO"
+    )
+    start = max(one.offset for one in starts if one.offset <= offset)
+    return start in _handlers(code, trace.tb_lasti)
+
+
+def replaces(error: BaseException, caught: BaseException) -> bool:
+    """Tell whether a handler of ``caught`` has raised the error with ``raise``. That is
+    not so for a call that fails there, or for a cleanup."""
+    trace, handler = error.__traceback__, caught.__traceback__
+    if error.__context__ is not caught or not (trace and handler):
+        return False
+    while trace.tb_next:
+        trace = trace.tb_next
+    code, offset = trace.tb_frame.f_code, trace.tb_lasti
+    return (
+        trace.tb_frame is handler.tb_frame
+        and dis.opname[code.co_code[offset]] == "RAISE_VARARGS"
+        and _look_back(code, offset) != "finally"
+    )
+
+
+def _handlers(code: CodeType, offset: int) -> Iterator[int]:
+    """Yield the offsets that an exception at this one passes, unless it is caught."""
+    entries = getattr(dis.Bytecode(code), "exception_entries", ())
+    for _ in entries:
+        targets = [one.target for one in entries if one.start <= offset < one.end]
+        if not targets:
+            return
+        yield (offset := targets[0])
+
+
 @lru_cache(1024)
 def _look_back(
     code: CodeType, offset: int

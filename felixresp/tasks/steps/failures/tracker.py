@@ -11,7 +11,11 @@ from itertools import islice
 
 from felixresp.tasks.steps import concurrency
 from felixresp.tasks.steps.concurrency import Caller, current_caller
-from felixresp.tasks.steps.failures.cleanup import is_cleanup, stack
+from felixresp.tasks.steps.failures.cleanup import (
+    has_left_its_handlers,
+    is_cleanup,
+    stack,
+)
 
 _RECENT = 100  # Failures of other callers that each step looks at.
 
@@ -65,10 +69,21 @@ class FailureTracker:
         if not self._unhandled:
             return []
         current = sys.exception()
-        passing = self.behind(current) if current and is_cleanup() else []
+        passing = self._passing(current) if current and is_cleanup() else []
         with self._lock:
             seen = set(self._seen_here(current)).difference(passing)
             return [one for one in seen if one.step in self._unhandled]
+
+    def _passing(self, current: BaseException) -> list[StepFailure]:
+        """Return the failures that pass through a cleanup, perhaps wrapped."""
+        passing: set[StepFailure] = set()
+        handled: set[StepFailure] = set()
+        for error in chain(current):
+            if error is current or has_left_its_handlers(error):
+                passing.update(self.raised_as(error))
+            else:
+                handled.update(*map(self.raised_as, chain(error)))
+        return list(passing - handled)
 
     def _seen_here(self, current: BaseException | None) -> Iterator[StepFailure]:
         caller = current_caller()
