@@ -23,7 +23,7 @@ from felixresp.tasks.errors import Suspended
 from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.job import scheduled_jobs
 from felixresp.tasks.message import Message
-from felixresp.tasks.outbox.relay import move_once
+from felixresp.tasks.outbox.testing import relay_in_test
 from felixresp.worker.client import ResponseError
 
 if TYPE_CHECKING:
@@ -125,8 +125,7 @@ class InlineWorker:
                 yield run
 
     def _relay(self) -> int:
-        move = partial(move_once, self._app)
-        return plain.outside_the_loop(move) if self._app.outbox else 0
+        return relay_in_test(self._app)
 
     def _streams(self) -> list[tuple[str, str]]:
         queues = list(self._app.queues.values())

@@ -15,7 +15,7 @@ from felixresp.tasks.outbox.table import COLUMNS, TABLE, Row, as_text
 
 TIMEOUT_S = 10  # The database's own. The socket is cut after twice that.
 _DIALECTS = {
-    **dict.fromkeys(("psycopg", "psycopg2"), "postgresql"),
+    **dict.fromkeys(("psycopg", "psycopg2", "pg8000"), "postgresql"),
     **dict.fromkeys(("pymysql", "MySQLdb", "mysql", "mariadb"), "mysql"),
     "sqlite3": "sqlite",
 }
@@ -25,10 +25,12 @@ _IDENTITY = {
     "mysql": "SELECT @@hostname, @@port, database()",
     "sqlite": "SELECT file FROM pragma_database_list WHERE name = 'main'",
 }
-# For one transaction, since PgBouncer passes a session's settings on to others.
+# These last for one transaction, since pools pass a session's settings on to others.
+# A serializable poll aborts transactions that enqueue; a dirty one sends their rows.
+_READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 _TIMEOUTS = (
-    "SELECT set_config('statement_timeout', %s, true),"
-    " set_config('idle_in_transaction_session_timeout', %s, true)"
+    "SET LOCAL statement_timeout = '{0}s';"
+    " SET LOCAL idle_in_transaction_session_timeout = '{0}s'"
 )
 _UNKNOWN_MAX = 20
 
@@ -36,11 +38,13 @@ _UNKNOWN_MAX = 20
 class Database:
     """Each statement is a transaction of its own. After an error, close it."""
 
-    def __init__(self, connect: Any) -> None:
-        """``connect`` is an App's ``outbox``."""
+    def __init__(self, connect: Any, *, is_borrowed: bool = False) -> None:
+        """``connect`` is an App's ``outbox``. A borrowed connection is a test's own,
+        and is never changed, committed or closed."""
         self._connection = connect()
         # In a test of Django's, the connection and its transaction are the test's.
-        self._is_in_a_test = getattr(self._connection, "in_atomic_block", False)
+        is_atomic = getattr(self._connection, "in_atomic_block", False)
+        self._is_borrowed = is_borrowed or is_atomic
         self._socket: socket.socket | None = None
         try:
             self._set_up()
@@ -81,7 +85,7 @@ class Database:
     def close(self) -> None:
         if self._socket:
             self._socket.close()
-        if not self._is_in_a_test:
+        if not self._is_borrowed:
             with suppress(Exception):
                 self._connection.close()
 
@@ -89,7 +93,7 @@ class Database:
         raw = self._unwrapped()
         known = drivers.libraries(raw) & _DIALECTS.keys()
         self._dialect = _DIALECTS[known.pop()] if known else ""
-        if self._is_in_a_test:
+        if self._is_borrowed:
             return
         holder = getattr(raw, "_sock", raw)  # PyMySQL has no public way to its socket.
         if IS_POSIX and hasattr(holder, "fileno"):
@@ -107,6 +111,7 @@ class Database:
         elif self._dialect == "sqlite":
             raw.isolation_level = None
             raw.text_factory = as_text  # A row may have invalid UTF-8.
+            self._run("PRAGMA read_uncommitted = 0")
 
     def _unwrapped(self) -> Any:
         """The driver's own connection."""
@@ -134,15 +139,23 @@ class Database:
         deadline.start()
         try:
             with closing(self._connection.cursor()) as cursor:
-                if self._dialect == "postgresql" and not self._is_in_a_test:
-                    cursor.execute(_TIMEOUTS, [f"{TIMEOUT_S}s"] * 2)
+                if not self._is_borrowed:
+                    self._begin(cursor, statement)
                 cursor.execute(statement, tuple(values))
                 rows = cursor.fetchall() if cursor.description else []
-            if not self._is_in_a_test:
+            if not self._is_borrowed:
                 self._connection.commit()  # Or MySQL would show one snapshot for ever.
         finally:
             deadline.cancel()
         return [tuple(r.values() if isinstance(r, Mapping) else r) for r in rows]
+
+    def _begin(self, cursor: Any, statement: str) -> None:
+        """Set the isolation level and the timeouts of the statement's transaction."""
+        if self._dialect == "postgresql":
+            cursor.execute(f"{_READ_COMMITTED}; {_TIMEOUTS.format(TIMEOUT_S)}")
+        elif self._dialect == "mysql" and statement.startswith("SELECT"):
+            # With binlog_format=STATEMENT, a DELETE is refused at this level.
+            cursor.execute(_READ_COMMITTED)
 
     def _cut(self) -> None:
         if self._socket:

@@ -163,12 +163,12 @@ class Relay:
             app.server.send(commands)
 
 
-def move_once(app: App) -> int:
+def move_once(app: App, database: Database | None = None) -> int:
     """For the test worker. Return how many rows were moved, and raise any error."""
     relay, moved = Relay(app), 0
-    with closing(Database(app.outbox)) as database:
+    with closing(database or Database(app.outbox)) as opened:
         while not (moved or relay.pause_s or relay.error):
-            moved = relay.move(database)
+            moved = relay.move(opened)
     if relay.error:
         raise relay.error
     return moved
