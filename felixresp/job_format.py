@@ -15,6 +15,7 @@ _Command = tuple[str | bytes | int, ...]
 
 GROUP = "workers"  # Of every queue of tasks, and of felixresp.celery.
 ID_FIELDS = b"id", b"id_prefix"  # What job_id_of() reads.
+OUTBOX_MS = b"outbox_ms"  # The field with the time that a job waited in the outbox.
 RESULT_TTL_S = 3600  # The default, and where the task's own is not known.
 HASH_TAG = re.compile(r"[^{]*\{[^}]+\}")
 RESULT_KEY = re.compile(HASH_TAG.pattern.encode() + b".*:result:")

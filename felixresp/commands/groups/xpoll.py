@@ -25,6 +25,7 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.consumers.members import reclaim
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.expiry import expire_relayed
 from felixresp.engine.groups.modes import MODES
 from felixresp.engine.groups.poll import Polled, poll, poll_expired
 from felixresp.engine.ids import MIN_ID, format_id
@@ -94,6 +95,8 @@ def _poll(
         wall_ms=wall_ms,
         ends_claims=expired is None,
     )
+    if expired is not None and group.limits is not None:
+        expire_relayed(group.limits, polled.ids, polled.entries, ctx.wall_ms)
     return _entries(ctx, request, group, polled)
 
 

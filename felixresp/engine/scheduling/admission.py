@@ -51,7 +51,7 @@ def admit(
     digest = b"" if own_id else unique.digest_of(settings, fields)
     if stream is None:
         return Admission(digest, 0, due_ms)
-    duplicate = unique.waiting_duplicate(stream, digest, wall_ms)
+    duplicate = unique.waiting_duplicate(stream, digest, fields, wall_ms)
     if not duplicate and limited and settings.max_backlog and _is_full(stream, due_ms):
         raise BacklogFull
     return Admission(digest, duplicate, due_ms)

@@ -144,7 +144,7 @@ class _Slice:
         self._spent += len(job.entry) // _COST_BYTES
         while stream.last_id != MAX_ID:
             try:
-                if not unique.waiting_duplicate(stream, digest, self._wall_ms):
+                if not unique.waiting_duplicate(stream, digest, fields, self._wall_ms):
                     append_run(stream, job.name, fields, self._wall_ms)
                     unique.note(stream, digest, stream.last_id, self._wall_ms)
             except NotResident as missing:

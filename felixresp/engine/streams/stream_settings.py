@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from felixresp.config import FIELD_NAME_BYTES_MAX, RETENTIONS, Settings
 from felixresp.engine.changes import COUNT_MAX
+from felixresp.job_format import OUTBOX_MS
 
 AUTO: Final = "auto"  # No retention was chosen: LIMITS, but XTRIM spares dead letters.
 LIMITS: Final = RETENTIONS[0]
@@ -59,6 +60,12 @@ def server_defaults(settings: Settings) -> StreamSettings:
         settings.stream_retention,
         settings.stream_max_backlog,
     )
+
+
+def outbox_ms(fields: Sequence[bytes]) -> int:
+    """Return the age that an entry had when it was added; 0 if it states none."""
+    text = field_value(fields, OUTBOX_MS)
+    return int(text) if len(text) <= 13 and text.isdigit() else 0
 
 
 def field_value(fields: Sequence[bytes], name: bytes) -> bytes:

@@ -15,8 +15,13 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.changes import UniqueSet
 from felixresp.engine.errors import NotResident
 from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.snapshots import UniqueSnapshot
-from felixresp.engine.streams.stream_settings import StreamSettings, field_value
+from felixresp.engine.streams.stream_settings import (
+    StreamSettings,
+    field_value,
+    outbox_ms,
+)
 
 if TYPE_CHECKING:
     from felixresp.engine.streams.stream import Stream
@@ -111,13 +116,24 @@ def digest_of(settings: StreamSettings, fields: Sequence[bytes]) -> bytes:
     return value and blake2b(value, digest_size=DIGEST_BYTES).digest()
 
 
-def waiting_duplicate(stream: Stream, digest: bytes, wall_ms: int) -> EntryID:
-    """Return the ID or ticket of the waiting entry with this digest, or 0.
+def waiting_duplicate(
+    stream: Stream, digest: bytes, fields: Sequence[bytes], wall_ms: int
+) -> EntryID:
+    """Return the ID or ticket of the waiting entry that absorbs this new one, or 0.
 
     Raises NotResident.
     """
     id_ = stream.unique.get(digest) if stream.unique else 0
-    return id_ if id_ and _waits(stream, id_, wall_ms) else 0
+    if not (id_ and _waits(stream, id_, wall_ms)):
+        return 0
+    groups = stream.groups.values()
+    can_expire = any(group.settings.group_max_age_ms for group in groups)
+    if can_expire and (entry := stream.entry(id_)):
+        # Rows of an outbox arrive together, however far apart they were enqueued.
+        older_ms = outbox_ms(decode_fields(entry)) - outbox_ms(fields)
+        if not _waits(stream, id_, wall_ms + older_ms):
+            return 0
+    return id_
 
 
 def note(stream: Stream, digest: bytes, id_: EntryID, wall_ms: int) -> None:

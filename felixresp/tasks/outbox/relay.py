@@ -19,12 +19,13 @@ from redis.exceptions import RedisError, ResponseError
 
 from felixresp.client.partitions import partition_for
 from felixresp.client.round_trips import Command, fields_of, raise_first_error
+from felixresp.job_format import OUTBOX_MS
 from felixresp.tasks import producer
 from felixresp.tasks.connection import Deadline, until
 from felixresp.tasks.errors import QueueFull
 from felixresp.tasks.message import Message
 from felixresp.tasks.outbox.database import Database
-from felixresp.tasks.outbox.table import Row, from_row
+from felixresp.tasks.outbox.table import Row, from_row, pop_age_ms
 from felixresp.tasks.queues import Queue, name_fields
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ POLL_S = 0.05
 STALE_S = 1.0
 HOLD_S = 1.0
 _REPLY_S = 5.0
+_AGE_MIN_MS = 100  # The usual wait for a poll is not worth a field in each job.
 _WINDOW_S = 3600
 _PRODUCERS, _IDS_EACH = 64, 100  # What the server remembers must exceed a batch.
 
@@ -57,6 +59,7 @@ class Relay:
         self._limit = BATCH
         self._poll_s = 0.0
         self._was_stale = False
+        self._emptied_at: dict[str, float] = {}  # No row of the queue is from before.
 
     @property
     def error(self) -> Exception | None:
@@ -92,6 +95,8 @@ class Relay:
                 refusals[name] = error, max(hold_s, time.monotonic() - began)
         if sent:
             database.delete(sent)
+        if self.pause_s:  # The batch had all rows of these queues.
+            self._emptied_at |= {name: now for name in queues if name not in refusals}
         now = time.monotonic()
         self.holds = held | {k: Hold(e, now + s) for k, (e, s) in refusals.items()}
         return len(sent)
@@ -139,7 +144,10 @@ class Relay:
     def _send(self, queue: Queue, stream: str, jobs: Jobs, sent: list[int]) -> None:
         """In one transaction, so that no job overtakes one that a full queue refused.
         Adds the rows that were accepted to ``sent``, then raises the first refusal."""
-        adds = (_add_command(stream, seq, job) for seq, job in jobs.items())
+        adds = (
+            _add_command(stream, seq, job, self._pop_age_ms(job))
+            for seq, job in jobs.items()
+        )
         replies = self._app.server.send([("MULTI",), *adds, ("EXEC",)])
         with producer.explained(queue):
             if error := producer.first_error(replies):
@@ -149,6 +157,12 @@ class Relay:
             sent += added
             self._forget_absorbed(stream, [(jobs[seq], added[seq]) for seq in added])
             raise_first_error(replies[-1])
+
+    def _pop_age_ms(self, job: Message) -> int:
+        """Return how long a row has waited. The relay's own polls limit that, so that
+        a producer whose clock is behind does not lose every job."""
+        unseen_s = time.monotonic() - self._emptied_at.get(job.queue, -math.inf)
+        return int(min(pop_age_ms(job), unseen_s * 1000))
 
     def _forget_absorbed(self, stream: str, added: list[tuple[Message, str]]) -> None:
         """Delete what a subclass of App keeps for a job that a unique twin absorbed."""
@@ -179,7 +193,8 @@ def without_resends() -> Deadline:
     return Deadline(0, time.monotonic() + _REPLY_S)
 
 
-def _add_command(stream: str, seq: int, job: Message) -> Command:
+def _add_command(stream: str, seq: int, job: Message, age_ms: int) -> Command:
     row = f"{seq}:{job.id}"
     once = "IDMP", f"outbox:{crc32(row.encode()) % _PRODUCERS}", row
-    return "XADD", stream, "NOMKSTREAM", *once, "*", *job.fields()
+    age = (OUTBOX_MS, age_ms) if age_ms >= _AGE_MIN_MS else ()
+    return "XADD", stream, "NOMKSTREAM", *once, "*", *job.fields(), *age

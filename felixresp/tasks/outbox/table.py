@@ -12,6 +12,8 @@ from felixresp.tasks.message import Message
 from felixresp.tasks.queues import DUE_MS_MAX, DUE_MS_MIN
 
 TABLE = "felixresp_outbox"
+# The released table has no column for the time, and a random ID can look like one.
+_ENQUEUED_AT = "felixresp-enqueued-at"
 _NAME_MAX = 200
 _COLUMNS = {
     "id": f"varchar({_NAME_MAX}) NOT NULL DEFAULT ({{new_id}})",
@@ -78,11 +80,12 @@ def check_storable(queue: str, *texts: str) -> None:
 
 def to_row(message: Message) -> Row:
     """The values of COLUMNS. A delay counts from now, by this machine's clock."""
-    now_ms = time.time_ns() // 1_000_000 + 1 if message.run_after[:1] == "+" else 0
+    now_ms = time.time_ns() // 1_000_000
+    start_ms = now_ms + 1 if message.run_after[:1] == "+" else 0
     own = {
-        "run_after": now_ms + int(message.run_after or 0),
+        "run_after": start_ms + int(message.run_after or 0),
         "priority": int(message.priority or 0),
-        "headers": message.headers and json.dumps(message.headers),
+        "headers": json.dumps(message.headers | {_ENQUEUED_AT: str(now_ms)}),
     }
     return tuple(own.get(name, getattr(message, name)) or None for name in _FIELDS)
 
@@ -95,6 +98,16 @@ def from_row(seq: int, values: Sequence[Any]) -> Message:
     fields["run_after"] = str(int(min(due, DUE_MS_MAX))) if is_later else ""
     fields["headers"] = fields["headers"] or "{}"
     return Message.read(fields["queue"], f"outbox-{seq}", fields)
+
+
+def pop_age_ms(message: Message) -> int:
+    """Remove a row's time from its headers, and return for how long it has been due.
+    Without a time in Unix ms, that is 0."""
+    text = message.headers.pop(_ENQUEUED_AT, "")
+    if not re.fullmatch("[1-9][0-9]{12}", text):
+        return 0
+    due_ms = max(int(text), int(message.run_after or 0))
+    return max(time.time_ns() // 1_000_000 - due_ms, 0)
 
 
 def as_text(value: object) -> str:

@@ -146,3 +146,48 @@ def test_without_an_age_limit_the_option_changes_nothing() -> None:
 
     ((_, _, meta),) = jobs.show("XPOLL s g w EXPIRED")
     assert "expired" not in as_dict(meta)
+
+
+def relayed(settings: str, *ages: object) -> Jobs:
+    """Entries of one key, each with its time in an outbox."""
+    jobs = start(settings, "")
+    for number, age_ms in enumerate(ages, 1):
+        jobs.script(f"XADD s {number}-0 k a outbox_ms {age_ms}")
+    jobs.wait()
+    return jobs
+
+
+@with_and_without_lanes
+def test_the_times_in_outbox_and_stream_add_up(lanes) -> None:
+    jobs = relayed(lanes, 601, 603, "soon", -5000, "9" * 5000, "9" * 13)
+    jobs.wall_ms = 400
+    assert poll(jobs) == [1, -2, 3, 4, 5, -6]
+    jobs.nack(1)
+    jobs.wall_ms += 1
+    assert (poll(jobs), jobs.describe()["expired"]) == ([-1], 3)
+
+
+@pytest.mark.parametrize("limit", ["rate", "key-field k rate", "key-field k key-rate"])
+def test_what_expired_in_an_outbox_uses_no_rate(limit) -> None:
+    jobs = relayed(f"{limit} '1 5000'", 2000, 2000, 0, 0)
+    for entry in -1, -2, 3:
+        assert poll(jobs) == [entry]
+        jobs.ack(abs(entry))
+    assert poll(jobs) == []
+
+
+def test_what_expired_in_an_outbox_is_no_probe() -> None:
+    jobs = relayed("breaker '1 500'", 0, 2000, 0, 0)
+    jobs.nack(*poll(jobs, 1), "FATAL")
+    jobs.wait(500)
+    assert poll(jobs) == [-2]
+    jobs.ack(2)
+    assert [poll(jobs), poll(jobs)] == [[3], []]
+
+
+def test_a_redriven_entry_from_an_outbox_does_not_expire() -> None:
+    jobs = relayed("", 900)
+    jobs.nack(*poll(jobs), "FATAL")
+    jobs.wall_ms = 500
+    jobs.script("XDLQ REDRIVE s g ALL")
+    assert poll(jobs) == [1]

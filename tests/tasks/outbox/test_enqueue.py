@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import sqlite3
 import threading
 import time
@@ -235,8 +236,8 @@ def test_a_blocking_hook_leaves_the_loop_and_the_insert_does_not(shop, app, echo
     asyncio.run(run())
     connection.commit()
 
-    rows = shop.run("SELECT args, headers FROM felixresp_outbox")
-    assert rows == [("[2]", '{"seen": "yes"}')]
+    ((args, headers),) = shop.run("SELECT args, headers FROM felixresp_outbox")
+    assert (args, json.loads(headers)["seen"]) == ("[2]", "yes")
     assert events[::2] == events[1::2]
     assert threading.get_ident() not in events
 

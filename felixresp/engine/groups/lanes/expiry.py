@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
@@ -12,6 +12,9 @@ from felixresp.engine.groups.lanes.limits import DeliveryLimits
 from felixresp.engine.groups.lanes.passed_over import count_bits
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import estimate
+from felixresp.engine.streams.nodes import decode_fields
+from felixresp.engine.streams.stream_settings import outbox_ms
+from felixresp.job_format import OUTBOX_MS
 
 _OWED_MAX: Final = 5000  # Per call, as is the number of masks.
 _MASKS_MAX: Final = 2000
@@ -41,6 +44,27 @@ def note_expired(limits: DeliveryLimits, ids: list[EntryID]) -> None:
     _count(limits.group, len(limits.unexpired(ids)))
     limits.expired.update(ids)
     limits.follow(ids)  # No lane has chosen them.
+
+
+def expire_relayed(
+    limits: DeliveryLimits,
+    ids: Sequence[EntryID],
+    entries: Sequence[bytes],
+    wall_ms: int,
+) -> None:
+    """Mark the entries of a delivery that are too old with their time in an outbox.
+    Their IDs do not tell, so the rates have been charged for them."""
+    group = limits.group
+    aged = [
+        id_
+        for id_, entry in zip(ids, entries, strict=True)
+        if OUTBOX_MS in entry
+        and id_ < aged_before(group, wall_ms + outbox_ms(decode_fields(entry)))
+        and id_ not in group.dead_letters.redriven
+    ]
+    if aged:
+        limits.refund(aged)
+        note_expired(limits, aged)
 
 
 def expire_aged(limits: DeliveryLimits, wall_ms: int) -> bool:
