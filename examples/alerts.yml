@@ -27,7 +27,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Queues on {{ $labels.instance }} with waiting jobs and no workers ({{ $labels.state }}): {{ $value }}"
-          description: "felixresp queues lists them. Check that their workers are running and polling the right group."
+          description: >-
+            felixresp queues lists them. Check that their workers are running and polling the right group.
+            A queue that an outbox feeds may look empty: without workers, its jobs stay in the table.
       - alert: ListNotConsumed
         expr: felixresp_lists_unconsumed > 0
         for: 10m
@@ -95,6 +97,21 @@ groups:
         annotations:
           summary: "Jobs on {{ $labels.instance }} exceed the visibility timeout, so they run twice"
           description: "Raise the group's visibility-timeout-ms, or have workers extend their claims."
+      # These two need the workers' own metrics: felixresp worker --http.
+      - alert: OutboxRelayStuck
+        expr: max by (job) (felixresp_worker_outbox_stuck_seconds) > 15
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The outbox's relay in {{ $labels.job }} has not worked for {{ $value | humanizeDuration }}"
+          description: "Committed jobs stay in the table. The workers' logs have the error of the database or the server."
+      - alert: OutboxRowsStay
+        expr: max by (job) (felixresp_worker_outbox_held_queues) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queues of {{ $labels.job }} whose jobs stay in the outbox: {{ $value }}"
+          description: "The workers' logs name them. Start more workers for a full queue, or declare an unknown one in the app."
 
   - name: server
     rules:

@@ -82,9 +82,27 @@ tests:
         exp_samples:
           - {labels: '{alertname="DeadLettersPileUp"}', value: 1}
 
+  - name: trouble with the outbox is one alert, however many workers report it
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_worker_outbox_stuck_seconds{job="shop", instance="a"}', values: "0+60x20"}
+      - {series: 'felixresp_worker_outbox_stuck_seconds{job="shop", instance="b"}', values: "0+60x20"}
+      - {series: 'felixresp_worker_outbox_held_queues{job="shop", instance="a"}', values: "1x20"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="OutboxRelayStuck"}', value: 1}
+          - {labels: '{alertname="OutboxRowsStay"}', value: 1}
+
   - name: no alert fires on a healthy server
     interval: 1m
     input_series:
+      - {series: 'felixresp_worker_outbox_stuck_seconds{instance="a"}', values: "2x120"}
+      - {series: 'felixresp_worker_outbox_held_queues{instance="a"}', values: "0x120"}
       - {series: 'felixresp_up{instance="a"}', values: "1x120"}
       - {series: 'felixresp_writable{instance="a"}', values: "1x120"}
       - {series: 'felixresp_streams{instance="a", state="runs"}', values: "7x120"}

@@ -48,6 +48,11 @@ def result_key(stream: str, job_id: str) -> str:
     return side_key(stream, f"result:{job_id}")
 
 
+def relayed_key(stream: str) -> str:
+    """Return the key whose existence tells that an outbox feeds the stream."""
+    return side_key(stream, "outbox")
+
+
 def django_record_key(queue: str, job_id: str) -> str:
     """Return the key of the job's TaskResult. It is the same for all partitions."""
     return f"{result_key(queue, job_id)}:django"

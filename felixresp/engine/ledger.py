@@ -58,6 +58,7 @@ class Ledger:
         self.holds = holds
         self.now_ms = 0  # Of the current command; no stored deadline may use it.
         self.is_memory_short: Callable[[], bool] = lambda: False  # See Footprint.
+        self.lookup: Callable[[int, bytes], Value | None] = lambda _db, _key: None
         self.changes: list[Change] = []
         self.commands_done = 0  # Recovery counts each replayed change as one.
         # Deliveries of the last command that were charged an attempt, and its pops.

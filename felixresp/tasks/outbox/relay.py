@@ -10,7 +10,7 @@ import math
 import time
 from binascii import crc32
 from bisect import bisect
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import accumulate, chain
 from typing import TYPE_CHECKING, NamedTuple
@@ -19,9 +19,10 @@ from redis.exceptions import RedisError, ResponseError
 
 from felixresp.client.partitions import partition_for
 from felixresp.client.round_trips import Command, fields_of, raise_first_error
-from felixresp.job_format import OUTBOX_MS
+from felixresp.job_format import OUTBOX_MS, relayed_key
 from felixresp.tasks import producer
 from felixresp.tasks.connection import Deadline, until
+from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import QueueFull
 from felixresp.tasks.message import Message
 from felixresp.tasks.outbox.database import Database
@@ -38,6 +39,7 @@ STALE_S = 1.0
 HOLD_S = 1.0
 _REPLY_S = 5.0
 _AGE_MIN_MS = 100  # The usual wait for a poll is not worth a field in each job.
+_RELAYED_S = 30 * 86_400  # For so long after a row, its queue should have workers.
 _WINDOW_S = 3600
 _PRODUCERS, _IDS_EACH = 64, 100  # What the server remembers must exceed a batch.
 
@@ -101,6 +103,15 @@ class Relay:
         self.holds = held | {k: Hold(e, now + s) for k, (e, s) in refusals.items()}
         return len(sent)
 
+    def unmark_old_streams(self) -> None:
+        """Tell the server that streams of other numbers of partitions get no more rows,
+        and so need no workers."""
+        server = self._app.server
+        with suppress(RedisError, OSError), until(without_resends()):
+            for queue in list(self._app.queues.values()):
+                if old := set(all_streams(server, queue)) - set(queue.streams):
+                    server.send([("DEL", relayed_key(stream)) for stream in old])
+
     def _poll(self, database: Database, queues: list[str]) -> list[Row]:
         began = time.monotonic()
         rows = database.oldest(queues, self._limit) if queues else []
@@ -148,7 +159,8 @@ class Relay:
             _add_command(stream, seq, job, self._pop_age_ms(job))
             for seq, job in jobs.items()
         )
-        replies = self._app.server.send([("MULTI",), *adds, ("EXEC",)])
+        mark = "SET", relayed_key(stream), "", "EX", _RELAYED_S
+        _, *replies = self._app.server.send([mark, ("MULTI",), *adds, ("EXEC",)])
         with producer.explained(queue):
             if error := producer.first_error(replies):
                 raise error

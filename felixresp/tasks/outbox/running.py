@@ -113,6 +113,7 @@ class _Loop:
         relay.move(database)
         if time.monotonic() >= self._count_at:
             self._count_at = time.monotonic() + LOG_S
+            relay.unmark_old_streams()
             self._unknown = database.other_queues(list(self._app.queues))
             for name, count in self._unknown.items():
                 text = "%d rows stay in the outbox: the app has no queue %r"

@@ -348,7 +348,8 @@ def _breaker(_stream: Stream, group: Group, _now: int) -> str:
 
 def _unread(_stream: Stream, group: Group, now: int) -> str:
     since = timestamp(group.last_poll, now) if group.last_poll else "the server started"
-    return f"No worker has polled since {since}. {_waiting(group)}."
+    waiting = _waiting(group) if group.waiting else "Jobs may be waiting in the outbox"
+    return f"No worker has polled since {since}. {waiting}."
 
 
 def _no_group(_stream: Stream, group: Group, now: int) -> str:

@@ -167,6 +167,28 @@ def test_workers_have_a_minute_to_ask_for_what_is_new_to_their_group(
     assert (found["state"], found["since"]) == ("unread", driver.wall_ms)
 
 
+def test_an_empty_queue_that_an_outbox_feeds_needs_workers(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
+    driver.script("XGROUP CREATE s workers 0 MKSTREAM\n SET {s}:outbox 1")
+
+    clocked.advance(MINUTE_MS - 1)
+    assert group(driver)["state"] == "idle"
+    clocked.advance(1)
+    found = group(driver)
+    assert (found["state"], found["since"]) == ("unread", driver.wall_ms)
+    for words, state in (
+        ("XGROUP PAUSE s workers", "paused"),
+        ("XGROUP RESUME s workers\n DEL {s}:outbox", "idle"),
+        ("SET {s}:outbox 1", "unread"),
+        ("XPOLL s workers busy-with-another-queue", "idle"),
+    ):
+        driver.script(words)
+        clocked.advance(2 * MINUTE_MS)
+        assert group(driver)["state"] == state
+
+
 def test_a_worker_with_a_long_job_does_not_leave_its_group_unread(
     clocked: ClockedDriver,
 ) -> None:

@@ -130,6 +130,17 @@ def test_the_manuals_rule_for_workers_allows_the_relay(
     assert (shop.rows, denied(client) - {"scan"}) == (0, set())
 
 
+def test_the_streams_that_get_rows_are_marked(relays, shop, echo, client):
+    client.sadd("{default}:streams", "default", "default:{old}")
+    client.set("default:{old}:outbox", "")
+    add(shop, echo, [1])
+
+    until(relays().works)
+
+    assert client.keys("*:outbox") == ["{default}:outbox"]
+    assert client.ttl("{default}:outbox") > 86_400
+
+
 def gauge(worker, name):
     text = get(worker, "/metrics")[1]
     return float(re.search(rf"(?m)^felixresp_worker_outbox_{name} (.*)", text)[1])

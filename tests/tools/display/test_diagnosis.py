@@ -165,3 +165,9 @@ def test_lists_rank_among_streams_by_harm() -> None:
     found = findings(Overview(now=NOW, worst=streams, lists=lists))
 
     assert b"".join(one.stream.key for one in found) == b"abcd"
+
+
+def test_an_empty_queue_without_workers_names_the_outbox() -> None:
+    text = sentence(Stream(), Group(state="unread"), NOW)
+
+    assert text.endswith("the server started. Jobs may be waiting in the outbox.")

@@ -17,6 +17,7 @@ from felixresp.engine.groups.stats.trouble import failing, longest_run, oldest_p
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
+from felixresp.job_format import GROUP, relayed_key
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.dlq.dead_letter_rate import DeadLetterRate
@@ -29,7 +30,7 @@ class State(IntEnum):
     FULL = 0  # The DLQ is full, so nothing is delivered.
     STUCK = 1  # Too many out-of-order acks, so new entries are held back.
     BREAKER = 2  # The circuit breaker is open, and entries are unfinished.
-    UNREAD = 3  # Entries wait, and no worker polls.
+    UNREAD = 3  # Entries wait, or rows of an outbox may, and no worker polls.
     NOGROUP = 4  # A stream's state: it holds jobs of tasks, and has no group.
     OVERDUE = 5  # A job has run for overdue-ms, and others wait.
     BEHIND = 6  # Entries are added faster than they are finished.
@@ -228,7 +229,7 @@ class GroupStatus:
         if is_open and not group.paused and self.waiting + group.in_flight > 0:
             return State.BREAKER
         if self.waiting <= 0:
-            return None
+            return State.UNREAD if self._may_wait_in_outbox(now_ms) else None
         if group.paused:  # Nothing else matters until the group is resumed.
             return State.PAUSED
         if is_ahead and self.unread:
@@ -267,6 +268,17 @@ class GroupStatus:
         if self.in_progress and self.group.mode.leases:
             return False
         return now_ms >= self._unpolled_since_ms() + MINUTE_MS
+
+    def _may_wait_in_outbox(self, now_ms: int) -> bool:
+        """Whether an outbox feeds the queue, and its workers are gone. The relay runs
+        in workers, so the queue then stays empty however many jobs wait."""
+        group, stream = self.group, self.group.stream
+        if group.name != GROUP.encode() or group.paused:
+            return False
+        if not self._has_no_workers(now_ms) or self.count_workers():
+            return False
+        key = relayed_key(stream.key.decode("latin-1")).encode("latin-1")
+        return group.ledger.lookup(stream.db, key) is not None
 
     def _unpolled_since_ms(self) -> int:
         """Since when entries have been waiting without any poll."""
