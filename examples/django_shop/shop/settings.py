@@ -13,6 +13,7 @@ DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.sqlite3",
         "NAME": os.environ.get("SHOP_DATABASE", "shop.sqlite3"),
+        "OPTIONS": {"transaction_mode": "IMMEDIATE"},  # The relay writes too.
     }
 }
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
