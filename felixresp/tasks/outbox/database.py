@@ -95,7 +95,8 @@ class Database:
         self._dialect = _DIALECTS[known.pop()] if known else ""
         if self._is_borrowed:
             return
-        holder = getattr(raw, "_sock", raw)  # PyMySQL has no public way to its socket.
+        # pg8000 and PyMySQL have no public way to their sockets.
+        holder = getattr(raw, "_usock", None) or getattr(raw, "_sock", raw)
         if IS_POSIX and hasattr(holder, "fileno"):
             is_blocking = os.get_blocking(holder.fileno())
             self._socket = socket.socket(fileno=os.dup(holder.fileno()))
