@@ -24,11 +24,18 @@ if sys.version_info >= (3, 14):
 
 else:
     signature = inspect.signature
-    _annotations = inspect.get_annotations
+
+    def _annotations(function: Callable[..., object]) -> dict[str, Any]:
+        return getattr(function, "__annotations__", None) or {}
+
+
+def unwrap(function: Callable[..., object]) -> Any:
+    """Do as ``inspect.unwrap``, but faster for a function without a decorator."""
+    return inspect.unwrap(function) if hasattr(function, "__wrapped__") else function
 
 
 def namespace(function: Callable[..., object]) -> dict[str, Any]:
-    return getattr(inspect.unwrap(function), "__globals__", {})
+    return getattr(unwrap(function), "__globals__", {})
 
 
 def resolve(function: Callable[..., object], name: str) -> Any:
@@ -45,7 +52,7 @@ def cache_key(function: Callable[..., object], name: str) -> Hashable:
     """Return a key that is equal only where ``resolve`` gives the same. Closures and
     bound methods of one definition share it, and it keeps none of them alive."""
     annotation = _annotations(function).get(name, Any)
-    code = getattr(inspect.unwrap(function), "__code__", None)
+    code = getattr(unwrap(function), "__code__", None)
     # Equal code may be another module's, and equal unions may differ in their order.
     return code, id(code), id(namespace(function)), annotation, repr(annotation)
 

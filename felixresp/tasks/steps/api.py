@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, ParamSpec, TypeVar, overload
 
+from felixresp.tasks.codec.hints import unwrap
 from felixresp.tasks.errors import JobFailed, StepError
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ class StepMethods:
         self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call the function, unless an earlier run has stored its result."""
-        if inspect.iscoroutinefunction(inspect.unwrap(function)):
+        if inspect.iscoroutinefunction(unwrap(function)):
             msg = f"the function of the step {name!r} is async: await astep()"
             raise StepError(msg)
         value: R = self._steps.step(name, function, args, kwargs)

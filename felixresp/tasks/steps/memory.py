@@ -89,8 +89,10 @@ class Memory:
 
     def is_new(self, name: str, kind: str) -> bool:
         """Whether the step has not ended in an earlier run."""
-        began = self.began(name)
-        if began and began["kind"] != kind:
+        text = self.fields.get(f"began:{name}")
+        # Each run checks all earlier steps, so the usual text is not parsed.
+        is_usual = not text or text.startswith(f'{{"kind": "{kind}"')
+        if not is_usual and (began := self.began(name)) and began["kind"] != kind:
             msg = f"the step {name!r} was a {began['kind']}() before: rename it"
             raise StepError(msg)
         return f"step:{name}" not in self.fields

@@ -255,12 +255,12 @@ class StoredSteps:
     async def await_(self, wait: Callable[..., T], name: str, *args: Any) -> T:
         handled = self._begin(name)
         with self._waiting(name):
+            # The results of a join may take too long to decode in the event loop.
+            if self._has_ended(name) and wait != self._gather and not handled:
+                return wait(name, *args)
             await asyncio.sleep(0)  # A second wait is noticed before this one begins.
             if handled:
                 await self.in_thread(self._store_failures, handled)
-            # The results of a join may take too long to decode in the event loop.
-            if self._has_ended(name) and wait != self._gather:
-                return wait(name, *args)
             return await self.in_thread(wait, name, *args)
 
     @contextmanager

@@ -12,15 +12,18 @@ from typing import Any
 from pydantic_core import to_json
 
 from felixresp.tasks.codec import Codec
+from felixresp.tasks.codec.hints import unwrap
 from felixresp.tasks.codec.results import ResultCodec
 from felixresp.tasks.errors import InvalidStepResult, SerializationError
 
 
 def codec_of(function: Callable[..., object], name: str) -> Codec:
     """For the result of a step's function, which may be any callable."""
-    while isinstance(function := inspect.unwrap(function), partial):
+    while isinstance(function := unwrap(function), partial):
         function = function.func
     label = f"the step {name!r}"
+    if inspect.isfunction(function):
+        return ResultCodec(function, label)
     if isinstance(function, type):
         return codec_for(function, label)
     if not inspect.isroutine(function):
