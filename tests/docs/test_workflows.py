@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from datetime import timedelta
 
 import pytest
 
@@ -30,6 +31,17 @@ def test_the_album_is_packed_and_approved(names):
 
     assert f'`job.result()` is `"{job.result(0)}"`' in PAGE
     assert job.progress == {"packed": 40}
+
+
+def test_an_expense_is_approved_or_has_three_reminders(names, capsys):
+    late, approved = (names["expense"].enqueue(timedelta(days)) for days in (0, 1))
+    worker = InlineWorker(names["app"])
+    worker.run_until_empty()
+    approved.signal("approved", True)
+    worker.run_until_empty()
+
+    assert (late.result(0), approved.result(0)) == (False, True)
+    assert capsys.readouterr().out.count("please decide") == 3
 
 
 class FlakyServices(list):
