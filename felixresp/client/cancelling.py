@@ -1,4 +1,4 @@
-"""Cancel a job in any unfinished state, with the children that it waits for.
+"""Cancel a job in any unfinished state, with its unfinished and dead children.
 
 The library and the tools delete a job's entry with different commands, as their
 permissions differ. All that follows is end_cancelled().
@@ -22,7 +22,8 @@ from felixresp.client.round_trips import (
     in_transaction,
     raise_first_error,
 )
-from felixresp.client.step_format import children, join_key, open_joins, steps_key
+from felixresp.client.step_format import Parent, children, join_key, joins, steps_key
+from felixresp.client.waking import wake_parents
 from felixresp.job_format import (
     GROUP,
     RESULT_TTL_S,
@@ -35,6 +36,7 @@ from felixresp.job_format import (
 )
 
 UNFINISHED = "scheduled", "waiting", "running", "retrying", "suspended"
+_REMAINING = *UNFINISHED, "dead"  # The children that go with their parent.
 _BATCH = 100
 
 Place = tuple[str, str]  # A stream, and an entry's ID or a ticket.
@@ -48,6 +50,7 @@ class Deleted(NamedTuple):
     job_id: str
     entry_id: str = ""
     state: str = ""
+    parent: str = ""  # Its field.
 
     def store_result(self, stream: str, ttl_s: float) -> list[Command]:
         running = self.entry_id if self.state == "running" else ""
@@ -59,6 +62,8 @@ class Cancellation:
     """What end_cancelled() has found."""
 
     running_children: list[Place] = field(default_factory=list)  # At any depth.
+    parents: set[Parent] = field(default_factory=set)  # For wake_parents().
+    has_cancelling: bool = False  # A child was cancelled earlier, and still runs.
     failures: Failures = field(default_factory=dict)  # Of "result" and "steps".
     error: Exception | None = None  # The first.
 
@@ -86,9 +91,12 @@ def read_jobs(places: list[Place]) -> RoundTrips[list[dict[str, Any]]]:
 
 def cancel(place: Place, ttl_s: float) -> RoundTrips[bool]:
     """Cancel a job with the library's permissions. Return whether it was unfinished."""
-    stream, entry_id = place
-    jobs = yield from _delete(stream, [entry_id], ttl_s)
-    (yield from end_cancelled(stream, jobs, ttl_s)).raise_failure()
+    stream, _ = place
+    rows = yield from read_jobs([place])
+    jobs = yield from _delete(stream, _in_states(rows, UNFINISHED), ttl_s)
+    found = yield from end_cancelled(stream, jobs, ttl_s)
+    found.raise_failure()
+    yield from wake_parents(found.parents)
     return bool(jobs)
 
 
@@ -114,6 +122,10 @@ def end_cancelled(
         except Exception as error:  # Each client has its own class of error replies.
             found.fail("steps", count, error)
     yield from _expire_django_records(stream, jobs, ttl_s)
+    if not found.running_children:  # Do not hurry a parent's undo while code runs.
+        texts = (job.parent for job in jobs if job.parent and job.state != "running")
+        parents = filter(None, map(Parent.read, texts))
+        found.parents = {parent._replace(position=0) for parent in parents}
     return found
 
 
@@ -124,9 +136,15 @@ def discard_steps(
 
     ``known`` are fields that the hash of a single job has had.
     """
+    yield from cancel_children((yield from _take_steps(stream, job_ids, known)))
+
+
+def cancel_children(places: list[Place]) -> RoundTrips[bool]:
+    """Cancel or discard these jobs and all below. Return whether code still runs."""
     found = Cancellation()
-    yield from _cancel_children((yield from _take_steps(stream, job_ids, known)), found)
+    yield from _cancel_children(places, found)
     found.raise_failure()
+    return bool(found.running_children) or found.has_cancelling
 
 
 def _store_results(
@@ -168,7 +186,7 @@ def _is_outdated(result: str, job: Deleted) -> bool:
 def _take_steps(
     stream: str, job_ids: Sequence[str], known: Mapping[str, str] | None = None
 ) -> RoundTrips[list[Place]]:
-    """Delete the jobs' steps, and return the children that they were waiting for."""
+    """Delete the jobs' steps, and return the children that may be left."""
     below = []
     for at in range(0, len(job_ids), _BATCH):
         keys = {one: steps_key(stream, one) for one in job_ids[at : at + _BATCH]}
@@ -185,8 +203,11 @@ def _cancel_children(places: list[Place], found: Cancellation) -> RoundTrips[Non
     while places:
         below: list[Place] = []
         for stream, group in groupby(sorted(places), itemgetter(0)):
-            while batch := [entry_id for _, entry_id in islice(group, _BATCH)]:
-                jobs = yield from _delete(stream, batch, RESULT_TTL_S)
+            while batch := list(islice(group, _BATCH)):
+                rows = yield from read_jobs(batch)
+                found.has_cancelling |= bool(_in_states(rows, ["cancelling"]))
+                remaining = _in_states(rows, _REMAINING)
+                jobs = yield from _delete(stream, remaining, RESULT_TTL_S)
                 yield from _store_results(stream, jobs, RESULT_TTL_S, found)
                 below += yield from _take_steps(stream, [job.job_id for job in jobs])
                 yield from _expire_django_records(stream, jobs, RESULT_TTL_S)
@@ -196,17 +217,22 @@ def _cancel_children(places: list[Place], found: Cancellation) -> RoundTrips[Non
         places = below
 
 
+def _in_states(rows: list[dict[str, Any]], states: Sequence[str]) -> list[Deleted]:
+    """Pick the jobs to delete from the result of read_jobs()."""
+    jobs = []
+    for row in rows:
+        if row.get("state") in states:
+            fields = fields_of(row["fields"])
+            job_id, parent = job_id_of(row["id"], fields), fields.get("parent", "")
+            jobs.append(Deleted(job_id, row["id"], row["state"], parent))
+    return jobs
+
+
 def _delete(
-    stream: str, entry_ids: list[str], ttl_s: float
+    stream: str, jobs: list[Deleted], ttl_s: float
 ) -> RoundTrips[list[Deleted]]:
-    """Delete the unfinished jobs among these. Their results go in the same transaction,
-    so that nobody waits for ever if the caller dies."""
-    found = yield from read_jobs([(stream, one) for one in entry_ids])
-    jobs = [
-        Deleted(job_id_of(entry_id, fields_of(job["fields"])), entry_id, job["state"])
-        for entry_id, job in zip(entry_ids, found, strict=True)
-        if job.get("state") in UNFINISHED
-    ]
+    """Delete the jobs, and return those that had not finished. Their results go in the
+    same transaction, so that nobody waits for ever if the caller dies."""
     if not jobs:
         return []
     ids = [job.entry_id for job in jobs]
@@ -218,7 +244,7 @@ def _delete(
     deleted = []
     for job, reply in zip(jobs, replies, strict=False):
         state = fields_of(reply).get("state", "")
-        if state in (*UNFINISHED, "dead"):
+        if state in _REMAINING:
             deleted.append(job._replace(state=state))
         elif (yield from _is_cancelled(stream, job)):  # The transaction was resent.
             deleted.append(job)
@@ -235,6 +261,21 @@ def _is_cancelled(stream: str, job: Deleted) -> RoundTrips[bool]:
 def _end_joins(
     stream: str, job_id: str, fields: Mapping[str, str]
 ) -> RoundTrips[list[Place]]:
-    names = open_joins(fields)
+    names, below = joins(fields), []
     yield from ask(*(("DEL", join_key(stream, job_id, name)) for name in names))
-    return [child[1:] for name in names for child in children(fields, name)]
+    for name in names:
+        places = [child[1:] for child in children(fields, name)]
+        has_ended = f"step:{name}" in fields or f"failed:{name}" in fields
+        below += (yield from _readable(places)) if has_ended else places
+    return below
+
+
+def _readable(places: list[Place]) -> RoundTrips[list[Place]]:
+    """Return the jobs that exist and that the user may read. A cancel needs permission
+    only for the queues that the job is waiting for."""
+    found: list[Place] = []
+    for at in range(0, len(places), _BATCH):
+        batch = places[at : at + _BATCH]
+        rows = yield [("XJOB", "GET", stream, GROUP, id_) for stream, id_ in batch]
+        found += (one for one, row in zip(batch, rows, strict=True) if fields_of(row))
+    return found

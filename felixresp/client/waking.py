@@ -7,7 +7,7 @@ be repeated, and no transaction spans two slots.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from felixresp.client.round_trips import (
@@ -81,6 +81,20 @@ def _wake_parent(
     elif ended >= size:  # Or else the parent has come first.
         command = ("XDLQ", "REDRIVE") if has_failed else ("XJOB", "RUN")
         yield from _wake((*command, stream, GROUP, entry_id))
+
+
+def wake_parents(parents: Iterable[Parent]) -> RoundTrips[None]:
+    """Make the parents of cancelled jobs look at their children now, as far as the user
+    may: they look within an hour anyway. A producer may not send a report."""
+    joins = [(p.stream, steps_key(p.stream, p.job_id), p.step) for p in parents]
+    entries = yield [("HGET", key, "entry") for _, key, _ in joins]
+    ends = yield [("HEXISTS", key, f"step:{step}") for _, key, step in joins]
+    commands: list[Command] = []
+    for (stream, key, _), entry_id, has_ended in zip(joins, entries, ends, strict=True):
+        if isinstance(entry_id, str) and not has_ended:
+            commands += ("HINCRBY", key, "wakes", 1), *keep(key)
+            commands.append(("XJOB", "RUN", stream, GROUP, entry_id))
+    yield commands
 
 
 def send_signal(

@@ -136,8 +136,8 @@ class Job(Generic[R_co]):
         await in_thread(self.signal, name, value)
 
     def cancel(self, *, any_state: bool = False) -> bool:
-        """Cancel a scheduled job, or with ``any_state`` any unfinished one, and the
-        children that it waits for. Return False for any other job."""
+        """Cancel a scheduled job, or with ``any_state`` any unfinished one, and its
+        children, also dead ones. Return False for any other job."""
         if not any_state:
             return self._apply(self._cancel_scheduled)
         return self._apply(self._cancel_unfinished)

@@ -7,7 +7,7 @@ import os
 import sys
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import chain
 
 from felixresp.cli.admin.confirmation import add_yes, confirmed
@@ -32,9 +32,17 @@ from felixresp.cli.admin.queue_argument import (
 )
 from felixresp.cli.failures import warn
 from felixresp.cli.jobs.filters import refuse_empty_ids
+from felixresp.cli.jobs.redriving import (
+    OrphanNotes,
+    add_redrive_flags,
+    read_restart,
+    redrive_counts,
+    warn_of_orphans,
+)
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.tools.display import redrives
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted, number
 from felixresp.tools.queries.connection import Client
@@ -114,7 +122,11 @@ def add_parsers(commands: Subparsers) -> None:
             help="preview the selection and change nothing",
         )
         add_yes(command)
-        command.set_defaults(act=_run, wording=change)
+        if change.name == "redrive":
+            add_redrive_flags(command)
+        command.set_defaults(
+            act=_run, wording=change, from_start=False, include_orphans=False
+        )
 
 
 def _run(server: Client, args: Namespace) -> int:
@@ -124,29 +136,41 @@ def _run(server: Client, args: Namespace) -> int:
     if bool(args.id) + bool(selection.filters) + args.all != 1:
         msg = "select dead letters in one way: by IDs, by filters or with --all"
         raise FatalError(msg)
-    terminal, change = Terminal(), LetterChange(wording.name, queue.group)
+    change = LetterChange(
+        wording.name,
+        queue.group,
+        include_orphans=args.include_orphans or bool(args.id),
+        restart=read_restart(args, queue.group),
+    )
+    terminal, notes = Terminal(), OrphanNotes(change.orphans, args)
     limit = ALL if args.limit is None else max(args.limit, 0)
     reasons: Sequence[Reason] = ()
     if args.id:
-        _add_named(change, _named_letters(server, queue, args)[:limit])
+        _add_named(server, change, _named_letters(server, queue, args)[:limit])
     elif args.limit is not None or reads_entries(selection.options):
         # By ID, so that a text search scans the entries only once.
-        for letters in selection.letters(limit, terminal.show_scanned):
+        for letters in selection.letters(limit, terminal.show_scanned, change.orphans):
             change.add_letters(letters)
         terminal.show_progress("")
     else:
         reasons = _add_matches(change, selection, by_pattern=not args.json)
     if not args.json and (args.dry_run or not args.yes):
         print(*_preview(terminal, selection, change, reasons), sep="\n")
+    notes.print()
     if change.count and not args.dry_run:
         if not confirmed(f"\n{wording.question} {number(change.count)}?", args):
             print(f"Nothing was {wording.done}.")
             return 1
         _apply(server, change, wording)
+        notes.print()
     if args.json:
-        print(json_line({"found": change.count, "done": change.done}, reasons=reasons))
+        counts = {"found": change.count, "done": change.done}
+        counts |= redrive_counts(change.orphans, change.restart)
+        print(json_line(counts, reasons=reasons))
     elif not args.dry_run:
         print(_result(change, wording))
+    if busy := redrives.not_restarted(change.restart):
+        raise FatalError(*busy)
     return 0
 
 
@@ -178,8 +202,10 @@ def _named_letters(server: Client, queue: QueueGroup, args: Namespace) -> list[L
     return list(letters.values())
 
 
-def _add_named(change: LetterChange, letters: Sequence[Letter]) -> None:
+def _add_named(server: Client, change: LetterChange, letters: Sequence[Letter]) -> None:
     change.add_letters(letters)
+    if change.do == "redrive":
+        warn_of_orphans(server, change.group, [(one.stream, one.id) for one in letters])
     for one in letters:
         if not change.applies_to(one):
             warn(f"{printable(one.id)} can only be discarded: deleted from the stream")
@@ -195,9 +221,10 @@ def _add_matches(
         return ()
     fixed = selection.until(latest[0].dead_at + 1)
     selection.server.run(change.count_matches(fixed.keys, fixed.options))
-    pages = (
-        iter([latest]) if all(map(change.applies_to, latest)) else fixed.letters(ALL)
-    )
+    keys = change.filtered_keys
+    pages = replace(fixed, keys=keys).letters(ALL)
+    if all(one.stream in keys and change.applies_to(one) for one in latest):
+        pages = iter([latest])
     while change.lacks_examples and (letters := next(pages, None)):
         change.add_examples(letters)
     return fixed.reasons(by_pattern=by_pattern)
@@ -219,9 +246,11 @@ def _preview(
         yield from letter_lines(terminal, selection, examples, now)
         if change.count > len(examples):
             yield f"and {number(change.count - len(examples))} more"
-    deleted = sum(one.count for one in reasons) - change.count
+    deleted = sum(one.count for one in reasons) - change.count - change.orphans.count
     if deleted > 0:
         yield f"{number(deleted)} more can only be discarded: deleted from the stream."
+    if change.restart:
+        yield from terminal.paragraph(redrives.FROM_START)
 
 
 def _apply(server: Client, change: LetterChange, wording: _Wording) -> None:
@@ -236,6 +265,6 @@ def _apply(server: Client, change: LetterChange, wording: _Wording) -> None:
 
 def _result(change: LetterChange, wording: _Wording) -> str:
     text = f"{number(change.done)} {wording.done}."
-    if change.done < change.count:
-        return f"{text} {number(change.count - change.done)} had already been removed."
+    if change.gone:
+        return f"{text} {number(change.gone)} had already been removed."
     return text

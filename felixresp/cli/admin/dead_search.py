@@ -22,6 +22,7 @@ from felixresp.tools.queries.overview import NOW, read_overview
 from felixresp.tools.queries.queues import ask_each
 from felixresp.tools.queries.queues.letters import LetterScan
 from felixresp.tools.queries.queues.lookup import QueueGroup
+from felixresp.tools.queries.queues.orphans import Orphans
 from felixresp.tools.queries.queues.reasons import count_letters
 
 _UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -126,13 +127,19 @@ class Search:
         )
 
     def letters(
-        self, count: int, on_progress: Callable[[int], object] = lambda _: None
+        self,
+        count: int,
+        on_progress: Callable[[int], object] = lambda _: None,
+        without: Orphans | None = None,
     ) -> Iterator[Sequence[Letter]]:
         """Yield up to ``count`` dead letters in pages, newest first. ``on_progress``
         gets the number scanned, as a text search can be slow."""
         scan, left = LetterScan(self.keys, self.group, self.options), count
         while left > 0 and not scan.is_done:
-            found = self.server.run(scan.step(min(left, _PAGE)))
+            skipped = without.count if without else 0  # Pages grow among many orphans.
+            found = self.server.run(scan.step(min(left + skipped, _PAGE)))
+            if without:
+                found = self.server.run(without.filter_letters(found))
             if not scan.is_done:
                 on_progress(scan.scanned)
             if found:

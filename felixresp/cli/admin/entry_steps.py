@@ -11,7 +11,7 @@ from felixresp.tools.display.formatting import counted, number, timestamp
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
 from felixresp.tools.display.steps import child_of, join_summary, step_kind
-from felixresp.tools.queries.steps import GROUP, Join, Steps
+from felixresp.tools.queries.steps import GROUP, Join, Step, Steps
 
 
 def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
@@ -32,7 +32,7 @@ def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
                 printable(one.name),
                 step_kind(one),
                 timestamp(one.at, now),
-                "yes" if one.has_ended else "no",
+                _ended(one),
             )
             for one in steps.latest
         ]
@@ -40,9 +40,18 @@ def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
         yield from terminal.table(columns, rows)
         if more := steps.count - len(rows):
             yield f"and {counted(more, 'earlier step')}"
+    for step in steps.latest:
+        if step.error is not None:
+            yield f"“{printable(step.name)}” failed: {reason_line(step.error)}"
     if steps.join:
         yield ""
         yield from _children(terminal, steps.join)
+
+
+def _ended(step: Step) -> str:
+    if step.error is not None:
+        return "failed"
+    return "yes" if step.has_ended else "no"
 
 
 def _children(terminal: Terminal, join: Join) -> Iterator[str]:

@@ -16,6 +16,9 @@ from felixresp.cli.jobs.filters import (
     refuse_empty_ids,
 )
 from felixresp.cli.jobs.lookup import named_job
+from felixresp.cli.jobs.redriving import (
+    add_redrive_flags,
+)
 from felixresp.client.errors import FatalError
 from felixresp.tools.queries.bulk.action import STATES_OF
 from felixresp.tools.queries.connection import Client
@@ -52,6 +55,8 @@ def add_parsers(commands: Subparsers) -> None:
         )
         add_selection(command, change)
         add_yes(command)
+        if change == "retry":
+            add_redrive_flags(command)
         if change == "cancel":
             command.add_argument(
                 "--kill",
@@ -60,7 +65,9 @@ def add_parsers(commands: Subparsers) -> None:
                 const="kill",
                 help="also end the running code of one job, and of its children",
             )
-        command.set_defaults(act=_run, change=change)
+        command.set_defaults(
+            act=_run, change=change, from_start=False, include_orphans=False
+        )
 
 
 def _run(server: Client, args: Namespace) -> int:
@@ -75,6 +82,11 @@ def _run(server: Client, args: Namespace) -> int:
     if is_many and args.change == "kill":
         msg = "--kill takes one job's ID: filters never select running jobs"
         raise FatalError(msg)
+    if args.from_start:
+        if args.state not in (None, "dead"):
+            msg = "--from-start takes only dead letters: use jobs dead-letter first"
+            raise FatalError(msg)
+        args.state = "dead"
     queue = named_queue(server, args)
     if is_many:
         # Without groups any word passes for the group, but a job's ID must not.

@@ -13,17 +13,23 @@ from felixresp.cli.admin.queue_argument import queue_name
 from felixresp.cli.failures import warn
 from felixresp.cli.jobs.filters import add_filters, read_filter
 from felixresp.cli.jobs.listing import job_table
+from felixresp.cli.jobs.redriving import (
+    OrphanNotes,
+    read_restart,
+    redrive_counts,
+)
 from felixresp.cli.jobs.summary import complete
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.tools.display import bulk
+from felixresp.tools.display import bulk, redrives
 from felixresp.tools.display.formatting import number
 from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.bulk.action import STATES_OF, Action
 from felixresp.tools.queries.bulk.survey import SELECTION_MAX, Selection
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.queues.lookup import QueueGroup
+from felixresp.tools.queries.queues.orphans import Orphans
 
 # By name, because Windows has no SIGHUP.
 _STOP_SIGNALS = [s for s in signal.Signals if s.name in ("SIGINT", "SIGTERM", "SIGHUP")]
@@ -53,6 +59,7 @@ def add_selection(parser: ArgumentParser, change: str) -> None:
 def change_matching(server: Client, queue: QueueGroup, args: Namespace) -> int:
     states = [args.state] if args.state else _default_states(args.change)
     selection = Selection(queue.keys, queue.group, states, read_filter(args))
+    selection.orphans = Orphans(queue.group, include=args.include_orphans)
     if args.limit is not None:
         if not 0 < args.limit <= SELECTION_MAX:
             msg = f"--limit must be between 1 and {SELECTION_MAX}"
@@ -97,22 +104,28 @@ def change_selection(
     server: Client, queue: QueueGroup, selection: Selection, args: Namespace
 ) -> int:
     rows = [("Queue", queue_name(queue)), *bulk.filter_rows(selection.filter)]
-    action = Action(args.change, selection)
+    action = Action(args.change, selection, read_restart(args, queue.group))
+    notes = OrphanNotes(selection.orphans, args)
     question = bulk.question(args.change, selection)
     if selection.count and not args.json and (args.dry_run or not args.yes):
         rows.append(("Effect", bulk.effect(args.change, selection)))
+        if action.restart:
+            rows.append(("From start", redrives.FROM_START))
         rows.append(("Not affected", bulk.scope(selection)))
         print(*(f"{name:<14}{text}" for name, text in rows), "", sep="\n")
         _print_examples(server, selection, queue.now)
+    notes.print()
     if selection.count and not args.dry_run:
         if not confirmed(f"{question}?", args):
             print("Nothing was changed.")
             return 1
         _perform(server, action)
+        notes.print()
     if args.json:
         print(_json(action))
     elif not selection.count:
-        print(f"No {bulk.states(selection)} jobs match.")
+        other = "other " if selection.orphans.count else ""
+        print(f"No {other}{bulk.states(selection)} jobs match.")
         others = [one for one in STATES_OF[args.change] if one not in selection.states]
         if others and not args.state:
             print(f"Other jobs are selected only by --state: {', '.join(others)}.")
@@ -175,5 +188,6 @@ def _json(action: Action) -> str:
     counts = {
         name: getattr(action, name) for name in ("done", "gone", "unknown", "left")
     }
+    counts |= redrive_counts(action.selection.orphans, action.restart)
     found = {"found": action.selection.count}
     return json_line(found, **counts, errors=errors, failures=failures)

@@ -9,9 +9,14 @@ from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.jobs.change_many import change_selection
 from felixresp.cli.jobs.killing import kill_hints, wait_for_kill
 from felixresp.cli.jobs.listing import job_table
+from felixresp.cli.jobs.redriving import (
+    read_restart,
+    warn_of_orphans,
+)
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
+from felixresp.tools.display import redrives
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import (
@@ -32,16 +37,21 @@ def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> 
     if args.change == "dead-letter":  # Its output is an account, also for one job.
         selection = Selection.of(queue.group, job.state, [job])
         return change_selection(server, queue, selection, args)
+    change = JobChange(args.change, job, queue.group)
+    change.restart = read_restart(args, queue.group)
     if not args.json and (args.dry_run or not args.yes):
         print(*job_table(Terminal(), [job], queue.now), sep="\n")
-        print(effect(args.change, job))
+        print(redrives.FROM_START if change.restart else effect(args.change, job))
+    if job.state == "dead":
+        warn_of_orphans(server, queue.group, [(job.key, job.id)])
     if args.dry_run:
         return 0
     if not confirmed(f"{wording.verb} this job?", args):
         print("Nothing was changed.")
         return 1
-    change = JobChange(args.change, job, queue.group)
     server.run(change.run())
+    if busy := redrives.not_restarted(change.restart):
+        raise FatalError(*busy)
     if not change.id:
         msg = f"nothing was changed: {printable(job.id)} is no longer {job.state}"
         raise FatalError(msg)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from felixresp.tools.display import redrives
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted, number
 from felixresp.tools.queries.bulk.action import Action
@@ -30,8 +31,8 @@ _EFFECTS = {
     " due.",
     ("retry", "retrying"): "The retrying jobs run now, and keep their attempts.",
     ("retry", "dead"): "The dead letters run again, with fresh attempts.",
-    "cancel": "They are deleted from the stream, for all groups, and do not run. The"
-    " children that they wait for are cancelled too.",
+    "cancel": "They are deleted from the stream, for all groups, and do not run. Their"
+    " children are cancelled too, and dead ones discarded.",
     "dead-letter": "They move to the dead-letter queue with their reasons and attempts,"
     " and can be retried from there. Whoever waits for one learns that it has failed,"
     " except in Celery. The action ends before a dead-letter queue is full.",
@@ -103,6 +104,7 @@ def remarks(action: Action) -> Sequence[str]:
     if action.left:
         why = ": the action was stopped" if action.is_stopped else ""
         lines.append(f"{counted(action.left, 'was', 'were')} not changed{why}.")
+    lines += redrives.not_restarted(action.restart)
     keys: dict[str, list[bytes]] = {}
     for key, error in action.errors.items():
         keys.setdefault(error, []).append(key)

@@ -120,11 +120,11 @@ def effect(change: str, job: Job) -> str:
             "The job is deleted from the stream, for all groups, and is not retried."
             " Its code is not killed: a task stops at its next step or set_progress,"
             " and otherwise runs to its end. Until then a task keeps its key."
-            " The children that it waits for are cancelled too."
+            " Its children are cancelled too, and dead ones discarded."
         )
     if change == "cancel":
         text = "The job is deleted from the stream, for all groups, and does not run."
-        children = " The children that it waits for are cancelled too."
+        children = " Its children are cancelled too, and dead ones discarded."
         return text + children if job.state == "suspended" else text
     return _run_effect(job)
 

@@ -13,10 +13,12 @@ from felixresp.client.round_trips import (
     fields_of,
     raise_first_error,
 )
+from felixresp.client.waking import wake_parents
 from felixresp.job_format import GROUP
 from felixresp.tools.queries.ending import Ended, Ending
 from felixresp.tools.queries.jobs import Job, first_values
 from felixresp.tools.queries.queues.letter_change import redrive
+from felixresp.tools.queries.queues.restart import Restart
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 # The states in which each change applies.
@@ -40,6 +42,7 @@ class JobChange:
         self.change, self.job, self.group = change, job, group
         self.id = b""  # Set once the job is changed. A scheduled job gets a new one.
         self.ending = Ending()
+        self.restart: Restart | None = None  # To retry a dead letter from the start.
         self.running_children: list[Place] = []  # That were cancelled with it.
         self.killing: list[Place] = []  # Their workers were asked to end their code.
         self.kill_refusals: list[str] = []  # An error, or empty if a worker cannot.
@@ -63,7 +66,9 @@ class JobChange:
         self.id = as_bytes(new_id or "")
 
     def _redrive(self) -> RoundTrips[None]:
-        if (yield from redrive(self.job.key, self.group, [self.job.id])):
+        if self.restart:
+            yield from self.restart.prepare(self.job.key, [self.job.id])
+        if (yield from redrive(self.job.key, self.group, [self.job.id], self.restart)):
             self.id = self.job.id
 
     def _cancel(self) -> RoundTrips[None]:
@@ -75,6 +80,7 @@ class JobChange:
             self.id = job.id
             ended = Ended(as_text(job.id), job.state, "", first_values(job.fields))
             self.running_children = yield from self.ending.cancelled(job.key, [ended])
+            yield from wake_parents(self.ending.parents)
 
     def _kill(self) -> RoundTrips[None]:
         """Cancel the job, and ask for the end of its code and of its children's."""

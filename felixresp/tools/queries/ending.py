@@ -17,6 +17,7 @@ from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 _NO_ROOM = "the server is near maxmemory or out of disk space"
 _REPORTS = 100  # In one transaction.
+_WAKES_MAX = 2000  # Further parents notice a cancelled child when they next look.
 _STREAM = attrgetter("parent.stream")
 
 
@@ -50,17 +51,23 @@ class Ending:
 
     def __init__(self) -> None:
         self.failures: Failures = {}  # Of "result", "steps" and "parent".
+        self.parents: set[Parent] = set()  # Of cancelled jobs, for wake_parents().
         self._unended: Sequence[Ended] = ()
 
     def cancelled(self, key: bytes, jobs: Iterable[Ended]) -> RoundTrips[list[Place]]:
         """Store the results, discard the steps and cancel the children. Return the
         children that were running."""
         tasks, ttl_s = self._begin(jobs)
-        deleted = [Deleted(job.job_id, job.entry_id, job.state) for job in tasks]
+        deleted = [
+            Deleted(job.job_id, job.entry_id, job.state, job.fields.get("parent", ""))
+            for job in tasks
+        ]
         found = yield from end_cancelled(as_text(key), deleted, ttl_s)
         for part, (count, error) in found.failures.items():
             self.fail(part, count, error)
         self._unended = ()
+        if len(self.parents) < _WAKES_MAX:
+            self.parents |= found.parents
         return found.running_children
 
     def dead(self, key: bytes, group: bytes, jobs: Iterable[Ended]) -> RoundTrips[None]:

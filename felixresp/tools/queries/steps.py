@@ -40,6 +40,7 @@ class Step:
     at: int  # When it was first reached.
     count: int  # Of its children.
     has_ended: bool
+    error: bytes | None = None  # Of a failure that the task has handled.
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,12 +105,15 @@ def _read(steps: Steps, stream: str, job_id: str) -> RoundTrips[None]:
         ("HGET", key, "progress"),
         *(("HEXISTS", key, f"step:{one[1]}") for one in latest),
     )
+    errors = yield from ask(*(("HGET", key, f"raised:{one[1]}") for one in latest))
     text = json.dumps(json.loads(progress), ensure_ascii=False) if progress else ""
     steps.progress = as_bytes(text[:_SHOWN] + "…" * (len(text) > _SHOWN))
     steps.count = len(began)
     steps.latest = [
-        Step(as_bytes(name), kind, at, count, bool(has_ended))
-        for (at, name, kind, count), has_ended in zip(latest, ends, strict=True)
+        Step(as_bytes(name), kind, at, count, bool(has_ended), as_bytes(error))
+        for (at, name, kind, count), has_ended, error in zip(
+            latest, ends, errors, strict=True
+        )
     ]
     if joins := [one for one in steps.latest if one.count and not one.has_ended]:
         steps.join = yield from _read_join(stream, job_id, joins[-1])

@@ -7,11 +7,13 @@ from dataclasses import dataclass
 
 from felixresp.client.errors import ReplyError
 from felixresp.engine.partitions import queue_of
+from felixresp.job_format import GROUP
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.queries.finding import ENTRY_ID, AmbiguousID, is_entry_id
 from felixresp.tools.queries.queues.letter_change import LetterChange, find_letters
 from felixresp.tools.queries.queues.letters import reads_entries
 from felixresp.tools.queries.queues.lookup import QueueGroup
+from felixresp.tools.queries.queues.restart import Restart
 from felixresp.tools.web.dead_letters.letter_filter import (
     LetterFilter,
     has_unusable_filter,
@@ -32,6 +34,7 @@ class Action:
     is_destructive: bool = False  # Gets a red button.
 
 
+_SEARCH_S = 60  # The search for children reads the entries, perhaps from disk.
 _UNCHANGED = "Nothing was changed"
 ACTIONS: Mapping[str, Action] = {
     "redrive": Action("Retry", "queued for retry", "redrive", "dead"),
@@ -53,6 +56,8 @@ class Plan:
     ids: Sequence[tuple[bytes, bytes]]
     filters: LetterFilter
     count: int = 0
+    include_orphans: bool = False
+    from_start: bool = False
 
     @classmethod
     async def read(cls, visit: Visit, now: int) -> Plan | Message:
@@ -79,7 +84,12 @@ class Plan:
                 ids.append(place)
         keys = list(dict(ids)) or queue.group_keys
         filters, count = LetterFilter.read(visit, now), visit.number("count")
-        return cls(do, queue.key, keys, queue.group, ids, filters, count)
+        orphans, from_start = bool(visit.text("orphans")), bool(visit.text("restart"))
+        if from_start and (do, queue.group) != ("redrive", GROUP.encode()):
+            raise ValueError(do)
+        return cls(
+            do, queue.key, keys, queue.group, ids, filters, count, orphans, from_start
+        )
 
     @property
     def action(self) -> Action:
@@ -101,19 +111,31 @@ class Plan:
     async def select(self, visit: Visit) -> LetterChange:
         """Select the dead letters. A search of the entries is too slow to repeat, so it
         keeps the count that its list has shown."""
-        change, filters = LetterChange(self.do, self.group), self.filters.arguments()
+        change = LetterChange(
+            self.do,
+            self.group,
+            include_orphans=self.include_orphans or bool(self.ids),
+            restart=Restart() if self.from_start else None,
+        )
+        run, filters = visit.session.server.run, self.filters.arguments()
         if self.ids:
             for key, id_ in self.ids:
                 change.add_ids(key, [id_])
         elif self.count and reads_entries(filters):
-            change.expect_matches(self.keys, filters, self.count)
+            await run(change.expect_matches(self.keys, filters, self.count), _SEARCH_S)
         else:
-            await visit.session.server.run(change.count_matches(self.keys, filters))
+            await run(change.count_matches(self.keys, filters), _SEARCH_S)
         return change
 
     def values(self) -> Mapping[str, Value | None]:
         """Return the query values that show the confirmation again."""
-        return {"do": self.do, **self.route_values(), **self.filters.fixed_values()}
+        values = {"do": self.do, **self.route_values(), **self.filters.fixed_values()}
+        return {**values, **self.options()}
+
+    def options(self) -> Mapping[str, Value | None]:
+        """Return the query values for workflows."""
+        given = {"orphans": self.include_orphans, "restart": self.from_start}
+        return {name: 1 for name, is_set in given.items() if is_set}
 
     def route_values(self) -> Mapping[str, Value | None]:
         """Return the query values of the result page."""

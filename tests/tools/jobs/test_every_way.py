@@ -34,7 +34,12 @@ def dead(reason):
 
 
 CANCELLED = Outcome(
-    None, ("CANCELLED", None), has_steps=False, child=None, holds_key=False
+    None,
+    ("CANCELLED", None),
+    has_steps=False,
+    child=None,
+    parent="waiting",
+    holds_key=False,
 )
 REDRIVEN = replace(dead(DOWN), state="waiting", holds_key=True)
 ONE, MANY = ("command", "page"), ("command_for_many", "page_for_many")
@@ -49,7 +54,7 @@ OPERATIONS = [
     ("cancel", "waiting", ("library", *ONE, *MANY), CANCELLED),
     ("cancel", "retrying", ("library", *ONE, *MANY), CANCELLED),
     ("cancel", "suspended", ("library", *ONE, *MANY), CANCELLED),
-    ("cancel", "running", ("library", *ONE), CANCELLED),
+    ("cancel", "running", ("library", *ONE), replace(CANCELLED, parent="suspended")),
     ("dead-letter", "retrying", ONE + MANY, dead(DOWN)),
     ("dead-letter", "running", ("page",), dead(GIVEN_UP)),
     ("dead-letter", "suspended", ("page",), dead(GIVEN_UP)),

@@ -90,6 +90,20 @@ def test_the_command_line_shows_steps_children_and_parent(call, family):
     assert child["steps"]["parent"]["entry_id"] == id_
 
 
+def test_a_step_that_raised_is_shown_with_its_error(call, reader, redis, family):
+    error = "Declined: <b>no funds\x1b[2J"
+    redis.hset(KEY, mapping={"step:list": '{"error":"x"}', "raised:list": error})
+    sign_in_as(reader, redis, "viewer")
+
+    text, page = call(f"jobs show albums {JOB_ID}"), page_of(reader, family[0])
+    assert re.search("list +function .* failed\n", text)
+    assert "“list” failed: Declined: <b>no funds" in text
+    assert re.search("Declined: <b>no funds.* Failed", page.text)
+    assert "\x1b" not in text + page.text
+    shown = json.loads(call(f"jobs show albums {JOB_ID} --json"))["steps"]["latest"]
+    assert [step["error"] for step in shown] == [error, None]
+
+
 def test_a_dead_child_is_redriven_from_its_dead_parent(reader, redis):
     id_, children = suspended_parent(redis, 250)
     redis.execute_command("XNACK", "albums", "workers", "FATAL", "IDS", 1, id_)
@@ -112,7 +126,7 @@ def test_a_dead_child_is_redriven_from_its_dead_parent(reader, redis):
 
 @pytest.mark.parametrize("tool", ["command line", "dashboard"])
 def test_cancelling_takes_the_steps_and_the_children(call, reader, redis, family, tool):
-    id_, children = family
+    id_, _ = family
     if tool == "dashboard":
         sign_in_as(reader, redis, "ops")
         question = reader.get(page_of(reader, id_).links["Cancel this job…"])
@@ -122,7 +136,7 @@ def test_cancelling_takes_the_steps_and_the_children(call, reader, redis, family
 
     assert "was cancelled" in text
     assert "could not" not in text
-    assert [entry for entry, _ in redis.xrange("photos")] == children[2:]
+    assert redis.xlen("photos") == redis.execute_command("XDLQ LEN photos workers") == 0
     assert redis.exists(KEY, OUTCOMES) == redis.xlen("albums") == 0
     for key in (f"{{albums}}:result:{JOB_ID}", "{photos}:result:child-1"):
         assert "CANCELLED" in redis.get(key)

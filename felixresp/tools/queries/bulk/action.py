@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import RoundTrips, ask
+from felixresp.client.waking import wake_parents
 from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.ending import Ended, Ending
 from felixresp.tools.queries.queues.letter_change import redrive
+from felixresp.tools.queries.queues.restart import Restart
 
 STATES = "retrying", "scheduled"  # Every change applies to these.
 _NAMED_STATES = "waiting", "suspended"  # XJOB CANCELMANY takes these only if told to.
@@ -27,8 +29,10 @@ class Action:
     """Run each of ``steps()``; if the server does not reply, call ``lose()`` and go on.
     After an error the rest of that stream is left, and the other streams go on."""
 
-    def __init__(self, change: str, selection: Selection) -> None:
-        self.change, self.selection = change, selection
+    def __init__(
+        self, change: str, selection: Selection, restart: Restart | None = None
+    ) -> None:
+        self.change, self.selection, self.restart = change, selection, restart
         self.done = 0
         self.gone = 0  # They had left the selection's state.
         self.unknown = 0  # Their change got no reply.
@@ -47,15 +51,32 @@ class Action:
         return not (self.left or self.unknown or self.ending.failures)
 
     def steps(self) -> Iterator[RoundTrips[None]]:
-        for key, state, ids in self.selection.batches():
+        batches: Iterable[tuple[bytes, str, list[bytes]]] = self.selection.batches()
+        if self.restart:
+            batches = list(batches)
+            for key, _, ids in batches:
+                if key not in self.errors and not self.is_stopped:
+                    yield self._prepare(self.restart, key, ids)
+        for key, state, ids in batches:
             while ids and key not in self.errors and not self.is_stopped:
                 yield self._step(key, state, ids)
+        if self.ending.parents:  # Last, or a selected parent could run and escape.
+            yield wake_parents(self.ending.parents)
 
     def lose(self, error: str) -> None:
         self.errors[self._key] = error
         self.unknown += self._unanswered
         self._unanswered = 0
         self.ending.lose(error)
+
+    def _prepare(
+        self, restart: Restart, key: bytes, ids: list[bytes]
+    ) -> RoundTrips[None]:
+        self._key = key
+        try:
+            yield from restart.prepare(key, ids)
+        except ReplyError as error:
+            self.lose(str(error))
 
     def _step(self, key: bytes, state: str, ids: list[bytes]) -> RoundTrips[None]:
         """Change the first of the IDs, and remove those from the list."""
@@ -74,8 +95,15 @@ class Action:
             self.lose(str(error))
 
     def _redrive(self, key: bytes, ids: list[bytes]) -> RoundTrips[None]:
-        done = yield from redrive(key, self.selection.group, ids)
-        self._count(len(ids), done)
+        selection, restart = self.selection, self.restart
+        # A parent may have caught a failure while the question was open.
+        wanted = yield from selection.orphans.filter_ids(key, ids)
+        selection.count -= len(ids) - len(wanted)
+        self._unanswered = len(wanted)
+        busy_before = restart.busy if restart else 0
+        done = yield from redrive(key, selection.group, wanted, restart)
+        busy = restart.busy - busy_before if restart else 0
+        self._count(len(wanted) - busy, done)
         ids.clear()
 
     def _change(self, key: bytes, state: str, ids: list[bytes]) -> RoundTrips[None]:

@@ -17,6 +17,7 @@ from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.details import Reason
 from felixresp.tools.queries.finding import jobs_at
 from felixresp.tools.queries.jobs import Filter, Job
+from felixresp.tools.queries.queues.orphans import Orphans
 
 GROUPS_MAX = 2000
 SELECTION_MAX = 2_000_000
@@ -51,6 +52,9 @@ class Survey:
         return not self._cursors
 
     def step(self) -> RoundTrips[None]:
+        self.add(*(yield from self._next_page()))
+
+    def _next_page(self) -> RoundTrips[tuple[bytes, str, list[Any]]]:
         (key, state), cursor = next(iter(self._cursors.items()))
         cursor, rows = yield from scan_page(
             key, self.group, state, cursor, self.filter, *self.options
@@ -58,7 +62,7 @@ class Survey:
         del self._cursors[key, state]
         if cursor != b"0":  # The streams take turns, so a part is a fair sample.
             self._cursors[key, state] = cursor
-        self.add(key, state, rows)
+        return key, state, rows
 
     def add(self, key: bytes, state: str, rows: Sequence[Any]) -> None:
         raise NotImplementedError
@@ -115,6 +119,7 @@ class Selection(Survey):
     ) -> None:
         super().__init__(keys, group, states, filter_)
         self.limit = SELECTION_MAX
+        self.orphans = Orphans(group)
         self.counts = Counter[str]()  # By state.
         self._batches: list[tuple[bytes, str, bytes]] = []
 
@@ -129,6 +134,12 @@ class Selection(Survey):
     @property
     def is_done(self) -> bool:
         return super().is_done or self.count >= self.limit
+
+    def step(self) -> RoundTrips[None]:
+        key, state, ids = yield from self._next_page()
+        if state == "dead":
+            ids = yield from self.orphans.filter_ids(key, ids)
+        self.add(key, state, ids)
 
     def add(self, key: bytes, state: str, rows: Sequence[Any]) -> None:
         if ids := rows[: self.limit - self.count]:

@@ -1,7 +1,7 @@
 """Select dead letters, and redrive or discard exactly those.
 
-A task's result, steps and parent are left alone: the worker that runs a redriven job
-sees to them, and a parent can still retry a child that was discarded.
+Except in a restart, a task's result, steps and parent are left alone: the worker that
+runs a redriven job sees to them, and a parent can still retry a discarded child.
 """
 
 from __future__ import annotations
@@ -15,7 +15,15 @@ from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.finding import AmbiguousID, find_by_own_id, is_entry_id
 from felixresp.tools.queries.jobs import Job
-from felixresp.tools.queries.queues import ask_each, ask_each_if_possible, read_rows
+from felixresp.tools.queries.queues import (
+    ask_each,
+    ask_each_if_possible,
+    id_order,
+    read_rows,
+)
+from felixresp.tools.queries.queues.orphans import Orphans
+from felixresp.tools.queries.queues.restart import Restart
+from felixresp.tools.queries.text_replies import as_bytes
 
 EXAMPLES = 3  # Dead letters that a question shows.
 _BATCH = 1000  # IDs per request.
@@ -62,8 +70,16 @@ class LetterChange:
     """A "redrive" or "discard" of the dead letters that were added to it: by their IDs,
     or as the matches of a filter. After an error, ``done`` tells how far it got."""
 
-    def __init__(self, do: str, group: bytes) -> None:
-        self.do, self.group = do, group
+    def __init__(
+        self,
+        do: str,
+        group: bytes,
+        *,
+        include_orphans: bool = True,
+        restart: Restart | None = None,
+    ) -> None:
+        self.do, self.group, self.restart = do, group, restart
+        self.orphans = Orphans(group, include=include_orphans or do == "discard")
         self.count = self.done = 0
         self.examples: list[Letter] = []
         self._ids: dict[bytes, list[bytes]] = {}
@@ -96,40 +112,106 @@ class LetterChange:
         """Select what matches now. UNTIL among the filters keeps later failures out."""
         self._filters = filters
         for key in keys:
-            dry_run = self._command(key, "ALL", *filters, "DRYRUN")
-            (self._matches[key],) = yield from ask(dry_run)
-        self.count = sum(self._matches.values())
+            if (yield from self._needs_ids(key, filters)):
+                yield from self._list_matches(key)
+            else:
+                dry_run = self._command(key, "ALL", *filters, "DRYRUN")
+                (self._matches[key],) = yield from ask(dry_run)
+                self.count += self._matches[key]
+
+    def _needs_ids(self, key: bytes, filters: Sequence[Arg]) -> RoundTrips[bool]:
+        """Tell whether the matches cannot be left to one command of the server."""
+        return bool(self.restart) or (yield from self.orphans.may_match(key, *filters))
+
+    def _list_matches(self, key: bytes) -> RoundTrips[None]:
+        start = b"-"
+        while True:
+            which = self.group, start, "+", *self._filters, "COUNT", _BATCH
+            (rows,) = yield from ask(("XDLQ", "LIST", key, *which))
+            page = read_rows(Letter, {key: as_bytes(rows)})
+            letters = {one.id: one for one in page}
+            ids = yield from self.orphans.filter_ids(key, list(letters))
+            self.add_letters([letters[id_] for id_ in ids])
+            if len(page) < _BATCH:
+                return
+            start = b"(" + page[-1].id
+
+    @property
+    def filtered_keys(self) -> Sequence[bytes]:
+        """The streams whose matches were only counted, and so gave no examples."""
+        return list(self._matches)
 
     def expect_matches(
         self, keys: Sequence[bytes], filters: Sequence[Arg], count: int
-    ) -> None:
-        """Select at most ``count`` matches, which an earlier search has counted."""
+    ) -> RoundTrips[None]:
+        """Select at most ``count`` matches, which an earlier search has counted. With
+        children among them, they are counted again."""
+        for key in keys:
+            if (yield from self._needs_ids(key, filters)):
+                yield from self.count_matches(keys, filters)
+                return
         self._filters, self.count = filters, count
         self._matches = dict.fromkeys(keys, count)
 
-    def commands(self) -> Iterator[Command]:
-        """Yield the requests. The LIMIT of each follows from what is done by then."""
-        for key, ids in self._ids.items():
+    @property
+    def is_by_filter(self) -> bool:
+        return not (self._ids or self.orphans.count)
+
+    def first_command(self) -> Command:
+        """Return the request with which a change without a restart begins."""
+        for key, ids in self._batches():
+            return self._command(key, *ids)
+        return next(self._filter_commands())
+
+    def run(self) -> RoundTrips[None]:
+        """Make the change. Raises ReplyError."""
+        batches = list(self._batches())
+        if self.restart:
+            for key, ids in batches:
+                yield from self.restart.prepare(key, ids)
+        for key, selected in batches:
+            # A parent may have caught a failure while the question was open.
+            ids = yield from self.orphans.filter_ids(key, selected)
+            self.count -= len(selected) - len(ids)
+            if self.do == "redrive":
+                self.done += yield from redrive(key, self.group, ids, self.restart)
+            else:
+                self.done += (yield from ask(self._command(key, *ids)))[0]
+        for command in self._filter_commands():
+            self.done += (yield from ask(command))[0]
+
+    @property
+    def gone(self) -> int:
+        """How many were no dead letters any more when it was their turn."""
+        return self.count - self.done - (self.restart.busy if self.restart else 0)
+
+    def _batches(self) -> Iterator[tuple[bytes, list[bytes]]]:
+        """Yield at most ``count`` IDs. Sorted, a batch spans few other dead letters."""
+        left = self.count
+        for key, added in self._ids.items():
+            ids = sorted(added[:left], key=id_order)
+            left -= len(ids)
             for at in range(0, len(ids), _BATCH):
-                yield self._command(key, *ids[at : at + _BATCH])
+                yield key, ids[at : at + _BATCH]
+
+    def _filter_commands(self) -> Iterator[Command]:
+        """Yield the requests. The LIMIT of each follows from what is done by then."""
         for key, matches in self._matches.items():
             limit = min(matches, self.count - self.done)
             if limit > 0:  # LIMIT 0 would mean all.
                 yield self._command(key, "ALL", *self._filters, "LIMIT", limit)
 
-    def run(self) -> RoundTrips[None]:
-        """Make the change. Raises ReplyError."""
-        for command in self.commands():
-            (done,) = yield from ask(command)
-            self.done += done
-
     def _command(self, key: bytes, *which: Arg) -> Command:
         return "XDLQ", self.do.upper(), key, self.group, *which
 
 
-def redrive(key: bytes, group: bytes, ids: Sequence[bytes]) -> RoundTrips[int]:
+def redrive(
+    key: bytes, group: bytes, ids: Sequence[bytes], restart: Restart | None
+) -> RoundTrips[int]:
     """Redrive the dead letters among these entries, and return their number."""
-    change = LetterChange("redrive", group)
-    change.add_ids(key, ids)
-    yield from change.run()
-    return change.done
+    if not ids:
+        return 0
+    if restart:
+        return (yield from restart.redrive(key, ids))
+    (done,) = yield from ask(("XDLQ", "REDRIVE", key, group, *ids))
+    return int(done)

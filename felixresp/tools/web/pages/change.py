@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
+from felixresp.tools.display import redrives
 from felixresp.tools.display.formatting import number
 from felixresp.tools.queries.queues.groups import pause_or_resume
 from felixresp.tools.queries.queues.letter_change import LetterChange
@@ -74,12 +75,14 @@ def _count_grew(plan: Plan, count: int) -> Flash:
 
 
 def _result(plan: Plan, letters: LetterChange) -> Flash:
-    text = ""
-    if gone := letters.count - letters.done:
-        text = (
-            f"{number(gone)} of the {number(letters.count)} had already been removed."
-        )
-    return Flash(f"{number(letters.done)} {plan.action.done}.", text)
+    busy = redrives.not_restarted(letters.restart)
+    lines = [*busy, *redrives.left_out(letters.orphans)]
+    if letters.gone:
+        share = f"{number(letters.gone)} of the {number(letters.count)}"
+        were = "were left out or " if letters.orphans.count else ""
+        lines.append(f"{share} {were}had already been removed.")
+    title = f"{number(letters.done)} {plan.action.done}."
+    return Flash(title, " ".join(lines), is_bad=bool(busy))
 
 
 def refusal(title: str, user: str, error: ReplyError) -> Flash:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import Command
 from felixresp.clock import seconds
+from felixresp.tools.display import redrives
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted
 from felixresp.tools.display.matches import Match
@@ -21,6 +22,8 @@ from felixresp.tools.queries.queues.letter_change import (
     with_fields,
 )
 from felixresp.tools.queries.queues.letters import LetterScan
+from felixresp.tools.queries.queues.orphans import Orphans
+from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.dead_letters.search import brief
 from felixresp.tools.web.plan import Plan
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
@@ -53,13 +56,18 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         )
     command: Command = "XGROUP", plan.do.upper(), keys[0], plan.group
     examples: _Examples = ()
+    notes: _Rows = ()
+    orphans = 0
     if plan.is_for_letters:
         plan = replace(plan, filters=plan.filters.fixed(now))
         letters = await plan.select(visit)
-        if not letters.count:
+        orphans = letters.orphans.count
+        if not (letters.count or orphans):
             return Redirect("dead", plan.route_values(), _NO_MATCH)
         plan = replace(plan, count=0 if plan.ids else letters.count)
-        command = next(letters.commands())
+        is_one_command = not plan.from_start and (plan.ids or letters.is_by_filter)
+        command = letters.first_command() if is_one_command else ()
+        notes = await _workflow_rows(visit, plan, letters)
         with suppress(ReplyError):  # The user may change them, but not read them.
             examples = await _examples(visit, plan, letters)
     partitions = f", in {counted(len(keys), 'partition')}" if len(keys) > 1 else ""
@@ -69,12 +77,27 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         "rows": [
             ("Group", f"{printable(plan.group)} on {printable(plan.key)}{partitions}"),
             *_rows(plan, group, now),
+            *notes,
         ],
+        "orphans": orphans,
         "trial": TRIAL if plan.do == "redrive" and plan.count > TRIAL else 0,
         "command": command,
         "examples": examples,
     }
     return Page("question.html", context, now)
+
+
+async def _workflow_rows(visit: Visit, plan: Plan, letters: LetterChange) -> _Rows:
+    lines = redrives.left_out(letters.orphans)
+    if plan.do == "redrive" and plan.ids:
+        named = Orphans(plan.group)
+        with suppress(ReplyError, Unreachable):  # The parent's shard may be down.
+            await visit.session.server.run(named.find(plan.ids))
+        lines = redrives.included(named)
+    elif plan.include_orphans:
+        lines = [redrives.ALL_INCLUDED]
+    rows = [("From the start", redrives.FROM_START)] if plan.from_start else []
+    return rows + [("Orphans", line) for line in lines]
 
 
 async def _examples(visit: Visit, plan: Plan, letters: LetterChange) -> _Examples:
@@ -85,16 +108,20 @@ async def _examples(visit: Visit, plan: Plan, letters: LetterChange) -> _Example
             if letters.lacks_examples:
                 letters.add_examples(await run(letters_at([key], plan.group, id_)))
         return [(brief(await run(with_fields(one))), ()) for one in letters.examples]
-    scan = LetterScan(plan.keys, plan.group, plan.filters.arguments())
+    scan = LetterScan(letters.filtered_keys, plan.group, plan.filters.arguments())
     until_s = seconds() + _SEARCH_S
     while letters.lacks_examples and not scan.is_done and seconds() < until_s:
         letters.add_examples(await run(scan.step(EXAMPLES)))
-    return [(brief(one), plan.filters.matches(one)) for one in letters.examples]
+    examples = [await run(with_fields(one)) for one in letters.examples]
+    return [(brief(one), plan.filters.matches(one)) for one in examples]
 
 
 def _title(plan: Plan) -> str:
     if plan.is_for_letters:
-        return f"{plan.action.verb} {counted(plan.amount, 'dead letter')}?"
+        if not plan.amount:
+            return "Only orphans match"
+        how = " from the start" if plan.from_start else ""
+        return f"{plan.action.verb} {counted(plan.amount, 'dead letter')}{how}?"
     return f"{plan.action.verb} {printable(plan.group)}?"
 
 
@@ -117,6 +144,8 @@ def _letter_rows(plan: Plan, group: Description, now: int) -> _Rows:
     effect = (
         _redrive_effect(plan, group) if plan.do == "redrive" else _discard_effect(plan)
     )
+    if not plan.amount:
+        return [("Selection", which)]
     rows = [("Selection", which), ("Effect", effect)]
     if not plan.ids:
         rows.append(("Not affected", "Jobs that fail from now on or do not match"))

@@ -1,0 +1,70 @@
+"""The flags for workflows that ``dead redrive`` and ``jobs retry`` share."""
+
+from __future__ import annotations
+
+import sys
+from argparse import ArgumentParser, Namespace
+from collections.abc import Sequence
+from contextlib import suppress
+
+from felixresp.client.errors import FatalError, ReplyError
+from felixresp.job_format import GROUP
+from felixresp.tools.display import redrives
+from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.queues.orphans import Orphans
+from felixresp.tools.queries.queues.restart import Restart
+
+
+def add_redrive_flags(parser: ArgumentParser) -> None:
+    group = parser.add_argument_group("workflows")
+    group.add_argument(
+        "--from-start",
+        action="store_true",
+        help="forget the dead letters' steps, signals and children: all runs again",
+    )
+    group.add_argument(
+        "--include-orphans",
+        action="store_true",
+        help="also select children whose parent has caught their failure or is gone",
+    )
+
+
+def read_restart(args: Namespace, group: bytes) -> Restart | None:
+    if not args.from_start:
+        return None
+    if group != GROUP.encode():
+        msg = f"only tasks have steps, in the group {GROUP}: leave out --from-start"
+        raise FatalError(msg)
+    return Restart()
+
+
+def warn_of_orphans(
+    server: Client, group: bytes, named: Sequence[tuple[bytes, bytes]]
+) -> None:
+    """Warn of the orphans among these keys and entry IDs, which are redriven anyway."""
+    orphans = Orphans(group)
+    with suppress(ReplyError):
+        server.run(orphans.find(named))
+    for line in redrives.included(orphans):
+        print(line, file=sys.stderr)
+
+
+class OrphanNotes:
+    """Prints what is left out before the question, and again if that has changed."""
+
+    def __init__(self, orphans: Orphans, args: Namespace) -> None:
+        self._orphans, self._printed = orphans, list[str]()
+        self._file = sys.stderr if args.json else sys.stdout
+
+    def print(self) -> None:
+        lines = redrives.left_out(self._orphans, "--include-orphans selects them too.")
+        for line in lines:
+            if line not in self._printed:
+                print(line, file=self._file)
+        self._printed = lines
+
+
+def redrive_counts(orphans: Orphans, restart: Restart | None) -> dict[str, int]:
+    """Return the members that the JSON has only where they are not 0."""
+    counts = {"orphans": orphans.count, "busy": restart.busy if restart else 0}
+    return {name: count for name, count in counts.items() if count}

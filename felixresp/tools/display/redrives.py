@@ -1,0 +1,50 @@
+"""Wording for redrives of workflows: orphans, and redrives from the start."""
+
+from __future__ import annotations
+
+from felixresp.tools.display.escaping import printable
+from felixresp.tools.display.formatting import counted
+from felixresp.tools.queries.queues.orphans import Orphans
+from felixresp.tools.queries.queues.restart import Restart
+
+FROM_START = (
+    "All steps, signals and results are forgotten, and all children are cancelled or"
+    " discarded. Every step runs again, also those that have succeeded."
+)
+_WHY = (
+    "whose parent has caught the failure or is gone. A retry could repeat what the"
+    " parent has undone."
+)
+ALL_INCLUDED = f"This includes the children {_WHY}"
+
+
+def left_out(orphans: Orphans, advice: str = "") -> list[str]:
+    """Say how many orphans were left out, and if some jobs could not be checked."""
+    lines = []
+    if orphans.count:
+        lines.append(f"Left out: {_children(orphans)} {_WHY} {advice}".rstrip())
+    if orphans.denial:
+        lines.append(
+            f"This user cannot check for children {_WHY} None of the unchecked jobs is"
+            f" left out ({printable(orphans.denial.encode())})."
+        )
+    return lines
+
+
+def included(orphans: Orphans) -> list[str]:
+    """Warn of orphans that were named by their IDs."""
+    return [f"This includes {_children(orphans)} {_WHY}"] if orphans.count else []
+
+
+def not_restarted(restart: Restart | None) -> list[str]:
+    if not (restart and restart.busy):
+        return []
+    text = (
+        f"{counted(restart.busy, 'job is', 'jobs are')} still dead: children were"
+        " cancelled, but their code is running. Repeat this when it has ended."
+    )
+    return [text]
+
+
+def _children(orphans: Orphans) -> str:
+    return counted(orphans.count, "child", "children")

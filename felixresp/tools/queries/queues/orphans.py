@@ -1,0 +1,148 @@
+"""Find the dead children that a redrive of many jobs leaves out.
+
+An orphan is a child whose parent has caught its ChildFailed, was cancelled or was
+discarded, or is a dead orphan itself. To run it could repeat what the parent has
+undone. A parent that catches the failure and returns leaves nothing behind, so there is
+no marker to read: this follows from the state of the ancestors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.round_trips import RoundTrips, fields_of
+from felixresp.client.step_format import Parent, steps_key
+from felixresp.job_format import GROUP
+from felixresp.tools.queries.connection import Arg
+from felixresp.tools.queries.details import Letter
+from felixresp.tools.queries.queues import id_order
+from felixresp.tools.queries.text_replies import as_text
+
+_BATCH = 200  # Jobs that are read at once, with all their fields.
+# Every child's entry has both. Celery's have the first, in parent_id.
+_TEXTS = "parent", '","'
+_NO_SUCH_JOB = "NOGROUP", "WRONGTYPE", "Invalid stream ID"
+
+
+class Orphans:
+    """Removes orphans from selections, and counts them. Its methods raise ReplyError,
+    except for a missing permission: the jobs then stay selected."""
+
+    def __init__(self, group: bytes, *, include: bool = False) -> None:
+        self.count = 0
+        self.denial = ""  # The error, if the user may not check some jobs.
+        self._is_off = include or as_text(group) != GROUP
+
+    def may_match(self, key: bytes, *which: Arg) -> RoundTrips[bool]:
+        """Tell cheaply if XDLQ LIST with these arguments might list a child."""
+        if self._is_off:
+            return False
+        for text in _TEXTS:  # It replaces a TEXT among the arguments.
+            search = "XDLQ", "LIST", key, GROUP, *which, "TEXT", text, "COUNT", 1
+            (found,) = yield [search]
+            if self._is_denied(found) or not found:
+                return False
+        return True
+
+    def filter_ids(self, key: bytes, ids: Sequence[bytes]) -> RoundTrips[list[bytes]]:
+        """Return the IDs that are not those of orphans."""
+        if ids and not self._is_off:
+            span = min(ids, key=id_order), max(ids, key=id_order)
+            if (yield from self.may_match(key, *span)):
+                found = yield from self.find([(key, id_) for id_ in ids])
+                return [id_ for id_ in ids if (key, id_) not in found]
+        return list(ids)
+
+    def filter_letters(self, letters: Sequence[Letter]) -> RoundTrips[list[Letter]]:
+        """Return the rows of XDLQ SCAN that are not those of orphans."""
+        children = (one for one in letters if b"parent" in dict(one.fields or ()))
+        found = yield from self.find([(one.stream, one.id) for one in children])
+        return [one for one in letters if (one.stream, one.id) not in found]
+
+    def find(
+        self, places: Sequence[tuple[bytes, bytes]]
+    ) -> RoundTrips[set[tuple[bytes, bytes]]]:
+        """Return the orphans among these keys and entry IDs."""
+        found: set[tuple[bytes, bytes]] = set()
+        if self._is_off:
+            return found
+        for at in range(0, len(places), _BATCH):
+            batch = places[at : at + _BATCH]
+            jobs = yield [("XJOB", "GET", key, GROUP, id_) for key, id_ in batch]
+            joins = {
+                place: join
+                for place, job in zip(batch, jobs, strict=True)
+                if not self._is_denied(job) and (join := _join_of_dead(job))
+            }
+            abandoned = yield from self._abandoned(joins.values())
+            found.update(place for place, join in joins.items() if join in abandoned)
+        self.count += len(found)
+        return found
+
+    def _abandoned(self, joins: Iterable[Parent]) -> RoundTrips[set[Parent]]:
+        """Return the joins whose dead children are orphans. This goes up a level at a
+        time: a chain of parents may be too long for recursion."""
+        below: dict[Parent, list[Parent]] = {join: [] for join in joins}
+        level, abandoned = list(below), []
+        while level:
+            parents = zip(level, (yield from self._read_parents(level)), strict=True)
+            level = []
+            for join, (is_abandoned, above) in parents:
+                if is_abandoned:
+                    abandoned.append(join)
+                elif above:
+                    if above not in below:
+                        level.append(above)
+                    below.setdefault(above, []).append(join)
+        found = set()
+        while abandoned:
+            found.add(join := abandoned.pop())
+            abandoned += below[join]
+        return found
+
+    def _read_parents(
+        self, joins: Sequence[Parent]
+    ) -> RoundTrips[list[tuple[bool, Parent | None]]]:
+        """Tell for each join whether its job has abandoned it, and if that job is a
+        dead child, of which join."""
+        hashes = yield [
+            ("HMGET", steps_key(one.stream, one.job_id), "entry", f"raised:{one.step}")
+            for one in joins
+        ]
+        steps = [one if isinstance(one, list) else (None, None) for one in hashes]
+        # A parent that was discarded, and then retried by its own, has a new entry.
+        jobs = yield [
+            ("XJOB", "GET", join.stream, GROUP, entry_id or join.entry_id)
+            for join, (entry_id, _) in zip(joins, steps, strict=True)
+        ]
+        found: list[tuple[bool, Parent | None]] = []
+        for join, reply, stored, job in zip(joins, hashes, steps, jobs, strict=True):
+            entry_id, raised = stored
+            state = fields_of(job).get("state", "finished")
+            if self._is_denied(job) or state not in ("finished", "cancelling"):
+                has_caught = not self._is_denied(reply) and raised is not None
+                found.append((has_caught, _join_of_dead(job)))
+            else:
+                was_discarded = bool(entry_id)  # A success deletes the steps.
+                found.append((was_discarded or not join.return_exceptions, None))
+        return found
+
+    def _is_denied(self, reply: Any) -> bool:
+        """Note a missing permission. Raise an error such as a shard that is down."""
+        if not isinstance(reply, ReplyError) or str(reply).startswith(_NO_SUCH_JOB):
+            return False
+        if "no permissions" not in str(reply).lower():  # redis-py drops the NOPERM.
+            raise reply
+        self.denial = self.denial or str(reply)
+        return True
+
+
+def _join_of_dead(reply: Any) -> Parent | None:
+    """Read a dead child's parent from XJOB GET. It is equal for all its siblings."""
+    job = fields_of(reply)
+    if job.get("state") != "dead":
+        return None
+    parent = Parent.read(fields_of(job["fields"]).get("parent", ""))
+    return parent and parent._replace(position=0)

@@ -1,0 +1,304 @@
+"""Cancels and redrives of real workflows: no order is charged that nobody wants."""
+
+import json
+import re
+from contextlib import closing, suppress
+from itertools import count
+
+import pytest
+
+from felixresp.cli.admin import dead_change
+from felixresp.cli.jobs import change_many
+from felixresp.client.round_trips import run_trips
+from felixresp.client.step_format import Parent, steps_key
+from felixresp.tasks import App, ChildFailed, current_job
+from felixresp.tasks.testing import InlineWorker
+from felixresp.tools.queries.queues import letter_change
+from felixresp.tools.queries.queues.restart import Restart
+from tests.tools.jobs.test_steps import GUIDE, page_of, sign_in_as
+
+FORMAT = GUIDE.parents[1] / "reference" / "job-format.md"
+ASK = "/ask?do=redrive&key=pay&group=workers&which=match"
+WANTED = ["lenient", "lenient waits", "nested", "no child", "plain", "sibling"]
+ORPHANS = ["caught", "caught nested waits", "caught waits", "discarded"]
+
+
+class Shop:
+    """The words in an order's name say what it does."""
+
+    def __init__(self, url):
+        self.app = app = App(url)
+        self.is_up, self.charged, self.reserved, self.charge_ids = False, [], [], []
+        self.work = InlineWorker(app).run_until_empty
+
+        @app.task(queue="pay", name="charge", max_attempts=1)
+        def charge(name: str) -> None:
+            self.charge_ids.append(current_job().id)
+            if not self.is_up:
+                raise ConnectionError(name)
+            self.charged.append(name)
+
+        @app.task(queue="orders", name="bill")
+        def bill(name: str) -> None:
+            current_job().call("charge", charge.prepare(name))
+
+        @app.task(queue="orders", name="pick")
+        def pick() -> None:
+            current_job().wait_for("picked", bool, timeout=3600)
+
+        @app.task(queue="orders", name="order", max_attempts=1)
+        def order(name: str) -> None:
+            job = current_job()
+            job.step("reserve", self.reserved.append, name)
+            calls = [(bill if "nested" in name else charge).prepare(name)]
+            calls += [pick.prepare()] if "sibling" in name else []
+            with suppress(ChildFailed if "caught" in name else ()):
+                job.gather("pay", calls, return_exceptions="lenient" in name)
+            if "waits" in name:
+                job.wait_for("go", bool, timeout=3600)
+
+        self.charge, self.order = charge, order
+
+    def place(self, name):
+        job = self.order.enqueue(name)
+        self.work()
+        return job
+
+    def entry_of(self, job):
+        return self.app.server.call("HGET", steps_key("orders", job.id), "entry")
+
+    def dead(self, queue):
+        return self.app.server.call("XDLQ", "LEN", queue, "workers")
+
+    def recover(self):
+        self.is_up = True
+        self.work()
+        return sorted(self.charged)
+
+
+@pytest.fixture
+def shop(server, redis):  # noqa: ARG001
+    with closing((one := Shop(server.url)).app):
+        yield one
+
+
+@pytest.fixture
+def outage(shop, call):
+    shop.charge.enqueue("no child")
+    jobs = {name: shop.place(name) for name in WANTED + ORPHANS if name != "no child"}
+    call(f"dead discard orders {jobs['discarded'].id} --yes")
+
+
+def url_for(server, redis, rules):
+    words = re.findall(r"\(.*?\)|\S+", rules)
+    redis.execute_command("ACL SETUSER", "ann", "reset", "on", ">pw", *words)
+    return server.url.replace("//", "//ann:pw@")
+
+
+def cancel_as_producer(server, redis, job, *queues):
+    rule = re.search(r"\| producer \| `(.*)`", FORMAT.read_text())[1].replace("\\", "")
+    rules = " ".join(rule.replace("mail", queue) for queue in queues)
+    with closing((shop := Shop(url_for(server, redis, rules))).app):
+        assert shop.order.get_result(job.id).cancel(any_state=True)
+
+
+@pytest.mark.parametrize("way", ["library", "one", "many"])
+@pytest.mark.parametrize("name", ["sibling", "lenient waits", "caught waits"])
+def test_a_cancel_discards_dead_children(shop, server, redis, call, name, way):
+    job = shop.place(f"nested {name}")
+    assert shop.dead("pay") == shop.dead("orders") == 1
+
+    if way == "library":
+        cancel_as_producer(server, redis, job, "orders", "pay")
+    else:
+        which = job.id if way == "one" else "--state suspended --task order"
+        call(f"jobs cancel orders {which} --yes")
+
+    assert shop.dead("pay") == shop.dead("orders") == 0
+    assert redis.keys("*:steps*") == []
+
+
+def test_a_cancel_needs_no_permission_for_a_join_that_has_ended(shop, server, redis):
+    cancel_as_producer(server, redis, shop.place("lenient waits"), "orders")
+
+
+@pytest.mark.usefixtures("outage")
+@pytest.mark.parametrize(
+    "line",
+    [
+        "dead redrive pay --all",
+        "dead redrive pay --reason ConnectionError --from-start",
+        "dead redrive pay --task charge",
+        "dead redrive pay --all --limit 6",
+        "jobs retry pay --all",
+    ],
+)
+def test_orphans_are_left_out_unless_included(shop, call, monkeypatch, line):
+    monkeypatch.setattr(letter_change, "_BATCH", 3)
+    preview = call(f"{line} --dry-run")
+    assert re.search("Left out: 4 children .* --include-orphans", preview)
+    assert not re.search(r'charge\("(caught|discarded)|can only be discarded', preview)
+
+    account = json.loads(call(f"{line} --yes --json").splitlines()[0])
+    assert (account["found"], account["done"], account["orphans"]) == (6, 6, 4)
+    assert shop.recover() == WANTED
+
+    assert "Left out" not in call(f"{line} --yes --include-orphans")
+    assert shop.recover() == sorted(WANTED + ORPHANS)
+
+
+@pytest.mark.usefixtures("outage")
+@pytest.mark.parametrize("search", ["", "&q=charge&count=10"])
+def test_the_dashboard_leaves_orphans_out_unless_included(shop, reader, redis, search):
+    sign_in_as(reader, redis, "ops")
+    question = reader.get(ASK + search)
+    assert question.heading == "Retry 6 dead letters?"
+    assert "Equivalent command" not in question.text
+    assert "2 queued" in reader.send(question.forms["do"], ("limit", "2")).text
+    assert "Left out: 4" in reader.send(reader.get(ASK + search).forms["do"]).text
+    assert shop.recover() == WANTED
+
+    question = reader.get(ASK + search)
+    assert question.heading == "Only orphans match"
+    reader.send(reader.get(question.links["Include the orphans…"]).forms["do"])
+    assert shop.recover() == sorted(WANTED + ORPHANS)
+
+
+@pytest.mark.parametrize("command", ["dead redrive", "jobs retry", "page"])
+def test_a_named_orphan_is_redriven_with_a_warning(shop, call, reader, command):
+    shop.place("caught")
+    if command == "page":
+        question = reader.get(f"/ask?do=redrive&key=pay&id={shop.charge_ids[0]}")
+        reader.send(question.forms["do"])
+        text = question.text
+    else:
+        text = call(f"{command} pay {shop.charge_ids[0]} --yes")
+
+    assert "This includes 1 child whose parent" in text
+    assert shop.recover() == ["caught"]
+
+
+@pytest.mark.parametrize(
+    ("command", "module"), [("dead redrive", dead_change), ("jobs retry", change_many)]
+)
+def test_a_failure_is_caught_during_the_question(
+    shop, call, monkeypatch, command, module
+):
+    shop.place("caught sibling")
+
+    def confirm(*_):
+        monkeypatch.setattr(module, "confirmed", lambda *_: True)
+        call("jobs cancel orders --state suspended --task pick --yes")
+        return shop.work()
+
+    monkeypatch.setattr(module, "confirmed", confirm)
+
+    assert "Left out: 1 child" in call(f"{command} pay --all")
+    assert shop.recover() == []
+
+
+def test_a_user_who_cannot_read_steps_is_warned(shop, server, redis, call):
+    shop.place("plain")
+    shop.place("caught")
+    url = url_for(server, redis, "~pay ~orders +@consume +@manage")
+
+    assert "cannot check" in call(f"dead redrive pay --all --yes --url {url}")
+    assert shop.recover() == ["plain"]
+
+
+def test_a_field_parent_of_another_kind_makes_no_orphan(redis, call):
+    redis.xgroup_create("pay", "workers", 0, mkstream=True)
+    its_own_parent = Parent("pay", "x", "1-0", "step", 0, 1).text()
+    for id_, parent in (("1-0", its_own_parent), ("2-0", '["a","b"]')):
+        redis.xadd("pay", {"parent": parent}, id_)
+        redis.execute_command(f"XNACK pay workers FATAL IDS 1 {id_} FORCE")
+
+    assert call("dead redrive pay --all --yes") == "2 redriven.\n"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "dead redrive orders --all",
+        "dead redrive orders {}",
+        "jobs retry orders --all",
+        "jobs retry orders {}",
+        "page",
+    ],
+)
+def test_a_redrive_from_the_start_forgets_everything(shop, call, reader, redis, line):
+    job = shop.place(name := "nested waits")
+    job.signal("go", True)
+    sign_in_as(reader, redis, "ops")
+
+    for shop.is_up in (False, True):
+        if line == "page":
+            link = page_of(reader, shop.entry_of(job), "orders").links
+            reader.send(reader.get(link["Retry from the start…"]).forms["do"])
+        else:
+            call(f"{line.format(job.id)} --from-start --yes")
+        assert shop.dead("pay") == shop.dead("orders") == 0
+        assert not redis.exists(f"{{orders}}:result:{job.id}")
+        shop.work()
+
+    assert (shop.reserved, shop.charged) == ([name] * 3, [name])
+    assert len(set(shop.charge_ids)) == 3
+    assert "suspended, not dead" in call(
+        f"jobs retry orders {job.id} --from-start", status=1
+    )
+    job.signal("go", True)
+    shop.work()
+    assert redis.keys("*:steps*") == []
+
+
+@pytest.mark.parametrize("command", ["dead redrive", "jobs retry"])
+def test_a_restart_waits_for_the_code_of_old_children(shop, call, redis, command):
+    shop.place("plain")
+    call("dead redrive pay --all --yes")
+    ((child, *_),) = redis.execute_command("XPOLL pay workers w1 CANCELLABLE")
+    line = f"{command} orders --all --from-start --yes"
+
+    for _ in range(2):
+        assert "1 job is still dead" in call(line, status=1)
+    redis.xack("pay", "workers", child)
+    call(line)
+
+    assert shop.recover() == ["plain"]
+
+
+def restarting(entry_id):
+    change = letter_change.LetterChange("redrive", b"workers", restart=Restart())
+    change.add_ids(b"orders", [entry_id.encode()])
+    return change.run()
+
+
+def test_an_interrupted_restart_can_be_repeated(shop, call):
+    for trips in count(0, 2):
+        shop.is_up = False
+        job = shop.place(name := f"nested {trips}")
+        with suppress(StopIteration):
+            run = restarting(shop.entry_of(job))
+            commands = next(run)
+            for _ in range(trips):
+                commands = run.send(shop.app.server.send(commands) if commands else [])
+        if not shop.dead("orders"):
+            break
+        call(f"dead redrive orders {job.id} --from-start --yes")
+        call("dead redrive pay --all --yes")
+        assert (shop.recover().count(name), shop.reserved.count(name)) == (1, 2)
+    assert trips > 5
+
+
+def test_a_job_that_another_redrives_first_keeps_its_steps(shop, redis):
+    job = shop.place("plain")
+    steps = redis.hgetall(key := steps_key("orders", job.id))
+
+    def send(commands):
+        if any("REDRIVE" in command for command in commands):
+            redis.execute_command("XDLQ REDRIVE orders workers ALL")
+        return shop.app.server.send(commands)
+
+    run_trips(restarting(shop.entry_of(job)), send)
+
+    assert redis.hgetall(key) == steps
+    assert shop.recover() == shop.reserved == ["plain"]
