@@ -77,8 +77,8 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         "rows": [
             ("Group", f"{printable(plan.group)} on {printable(plan.key)}{partitions}"),
             *_rows(plan, group, now),
-            *notes,
         ],
+        "notes": notes,
         "orphans": orphans,
         "trial": TRIAL if plan.do == "redrive" and plan.count > TRIAL else 0,
         "command": command,
