@@ -57,6 +57,7 @@ from felixresp.tasks.queues import name_fields
 from felixresp.tasks.retries import Backoff
 from felixresp.tasks.steps import values
 from felixresp.tasks.steps.attempts import AttemptCount
+from felixresp.tasks.steps.concurrency import follow_asyncio_tasks
 from felixresp.tasks.steps.stored import StoredSteps
 from felixresp.worker import CLAIM_MS
 from felixresp.worker.consumer import Entry, nack_command
@@ -125,6 +126,7 @@ async def cancellable(work: Awaitable[object]) -> object:
     cancels ``work`` before it kills the process."""
     run = _plain_run.get()
     run.inner = run.steps.main = asyncio.current_task()
+    follow_asyncio_tasks()
     if run.on_inner_loop:
         run.on_inner_loop(run)
     try:

@@ -5,6 +5,7 @@ The server's count keeps rising. The job's hash says how much of it no longer co
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 _FAILING = "failing"
 _UNCOUNTED = "uncounted"
+_KILLS = "TaskTimeout", "WorkerLost"
 
 
 class AttemptCount:
@@ -53,9 +55,17 @@ class AttemptCount:
 
 def note_failure(memory: Memory, step: str) -> list[Command]:
     """Return the commands that go with the retry."""
-    if memory.fields.get(_FAILING) == step:
-        return []
     return [("HSET", memory.key, _FAILING, step), *keep(memory.key)]
+
+
+def note_first_step(state: RunState, step: str, reached: Collection[str]) -> None:
+    """Take a run's first new step for the one in which the last attempt was killed,
+    provided that the run has come the same way."""
+    if state.memory and state.delivery.last_reason.startswith(_KILLS):
+        fields = state.memory.fields
+        ended = (one[5:] for one in list(fields) if one.startswith("step:"))
+        if all(name in reached for name in ended):
+            fields[_FAILING] = step
 
 
 def note_success(memory: Memory, step: str) -> list[Command]:

@@ -99,8 +99,8 @@ def follow_thread_pools() -> None:
     ThreadPoolExecutor.submit = submit_with_job  # type: ignore[method-assign]
 
 
-def follow_new_tasks() -> None:
-    """From now on, tell jobs of the asyncio tasks that they start in this loop."""
+def follow_asyncio_tasks() -> None:
+    """Tell jobs of the asyncio tasks that they start in the running loop, if any."""
     loop = asyncio._get_running_loop()
     if loop and not isinstance(factory := loop.get_task_factory(), _TaskFactory):
         loop.set_task_factory(_TaskFactory(factory))

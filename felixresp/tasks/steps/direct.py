@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 
 class DirectSteps:
+    main = None  # As in StoredSteps.
     warns_in_threads = False  # A worker sets this. It is cleared by the first warning.
 
     def step(

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from felixresp.client.cancelling import UNFINISHED, read_jobs
+from felixresp.client.descendants import is_any_unfinished
 from felixresp.client.round_trips import Command, ask
 from felixresp.client.step_format import (
     KEEP_MS,
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 _PAGE = 1000  # Outcomes in one command.
 # A parent looks for vanished children after as long as it has waited.
 _LOOK_MIN_S, _LOOK_MAX_S = 10, 3600
+_RERUN_MAX_S = 60  # Between looks at a failed child that runs again.
 _MOVED = "{}"  # Stands for an outcome that is in the job's own hash now.
 
 
@@ -134,12 +136,10 @@ class Join:
         sent = children(self._memory.fields, self._name)
         places = [(stream, id_) for at, stream, id_ in sent if at in self._failures]
         reason = f"waiting for {self._name}: a failed child runs again"
-        for page in _pages(places):
-            jobs = self._memory.run(read_jobs(list(page)))
-            if any(job.get("state") in UNFINISHED for job in jobs):
-                # No wake-up comes if it has only reported, and is yet to be settled.
-                delay_s = min(max(self._waited_s / 10, 0.1), _LOOK_MIN_S)
-                raise Suspended(reason, delay_s, keys=[self._key])
+        if self._memory.run(is_any_unfinished(places)):
+            # No wake-up comes if it has only reported, and is yet to be settled.
+            delay_s = min(max(self._waited_s / 10, 0.1), _RERUN_MAX_S)
+            raise Suspended(reason, delay_s, keys=[self._key])
         if self._read(list(self._failures)) != list(self._failures.values()):
             raise Suspended(reason)
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
+from weakref import WeakKeyDictionary
 
 from felixresp.client.round_trips import Command
 from felixresp.client.step_format import is_error, join_key, open_joins
@@ -23,7 +24,7 @@ from felixresp.tasks.steps.api import JoinOptions
 from felixresp.tasks.steps.children import Children
 from felixresp.tasks.steps.concurrency import Caller, is_in_step
 from felixresp.tasks.steps.direct import awaited
-from felixresp.tasks.steps.failures.cleanup import is_cleanup, replaces
+from felixresp.tasks.steps.failures.clauses import is_cleanup, replaces_its_context
 from felixresp.tasks.steps.failures.handling import FailureHandling, ends_the_run
 from felixresp.tasks.steps.failures.records import exception_of
 from felixresp.tasks.steps.failures.tracker import StepFailure
@@ -57,13 +58,16 @@ class StoredSteps:
         self.is_timed_out = False
         self._app, self._message = app, message
         self._names: set[str] = set()
+        self._starters: WeakKeyDictionary[Caller, Caller] | None = None
         self._running: set[str] = set()
+        self._has_new_step = False
         self._wait = ""  # The step that is waiting.
 
     # --- the start and end of the task
 
     def __enter__(self) -> None:
         concurrency.follow_thread_pools()
+        concurrency.follow_asyncio_tasks()
         self.main = concurrency.current_caller()
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
@@ -74,7 +78,11 @@ class StoredSteps:
         if not isinstance(end, Suspended):
             outcome = end or error
             self.state.end = None  # Failure hooks may have steps.
-        elif not error or Failure(error).is_one_of(Suspended) or replaces(error, end):
+        elif (
+            not error
+            or Failure(error).is_one_of(Suspended)
+            or (error.__context__ is end and replaces_its_context(error))
+        ):
             outcome = end
         if self.failures and not isinstance(end, Suspended):
             self.failures.conclude(outcome)
@@ -140,7 +148,7 @@ class StoredSteps:
     ) -> Any:
         handled = self._begin(name)
         find = partial(self._find, name, function, handled)
-        needs_server = handled or not self.state.memory
+        needs_server = self._must_store(handled) or not self.state.memory
         try:  # The task may cancel a step at any of its awaits.
             codec, record = await self.in_thread(find) if needs_server else find()
             if not record:
@@ -175,6 +183,9 @@ class StoredSteps:
             with values.not_retried():
                 codec.check_result()
             is_new = memory.is_new(name, "step")
+            if is_new and not self._has_new_step:
+                self._has_new_step = True
+                attempts.note_first_step(self.state, name, self._names)
         return codec, "" if is_new else memory.fields[f"step:{name}"]
 
     def _check_claim(self) -> None:
@@ -255,11 +266,12 @@ class StoredSteps:
     async def await_(self, wait: Callable[..., T], name: str, *args: Any) -> T:
         handled = self._begin(name)
         with self._waiting(name):
+            must_store = self._must_store(handled)
             # The results of a join may take too long to decode in the event loop.
-            if self._has_ended(name) and wait != self._gather and not handled:
+            if self._has_ended(name) and wait != self._gather and not must_store:
                 return wait(name, *args)
             await asyncio.sleep(0)  # A second wait is noticed before this one begins.
-            if handled:
+            if must_store:
                 await self.in_thread(self._store_failures, handled)
             return await self.in_thread(wait, name, *args)
 
@@ -308,20 +320,36 @@ class StoredSteps:
 
     def started(self, caller: Caller) -> None:
         """Note that the calling code starts an asyncio task or a call in a pool."""
-        if self.main and self.failures:
+        if not self.main:
+            return
+        if self._starters is None:
+            self._starters = WeakKeyDictionary()
+        self._starters[caller] = concurrency.current_caller()
+        if self.failures:
             self.failures.tracker.started(caller)
 
     def _note_failure(
         self, name: str, error: BaseException, *, is_stored: bool
     ) -> None:
-        if self.main and not self.state.end:
-            self._failures().tracker.add(name, error, is_stored=is_stored)
+        if not (main := self.main) or self.state.end:
+            return
+        callers = [concurrency.current_caller()]
+        while callers[-1] is not main:
+            starter = self._starters.get(callers[-1]) if self._starters else None
+            callers.append(starter or main)
+        concurrency.follow_asyncio_tasks()  # The task may run a loop of its own.
+        self._failures().tracker.add(StepFailure(name, error, callers, is_stored))
 
     def _store_failures(self, handled: list[StepFailure]) -> None:
-        if handled:
+        if self._must_store(handled):
             self._failures().store(handled)
+
+    def _must_store(self, handled: list[StepFailure]) -> bool:
+        return bool(
+            handled or (self.main and self.failures and self.failures.new_siblings())
+        )
 
     def _failures(self) -> FailureHandling:
         with _creating:
-            self.failures = self.failures or FailureHandling(self.state, self.main)
+            self.failures = self.failures or FailureHandling(self.state)
         return self.failures

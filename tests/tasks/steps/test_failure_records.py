@@ -15,7 +15,7 @@ from traceback import format_exception
 from urllib.error import HTTPError, URLError
 
 import pytest
-from pydantic import TypeAdapter, ValidationError
+from pydantic import PositiveInt, TypeAdapter, ValidationError
 
 from felixresp.tasks import StepError
 from felixresp.tasks.steps.failures.records import exception_of, failure_record
@@ -84,9 +84,10 @@ def test_an_http_error_keeps_its_code():
 
 def test_a_validation_error_keeps_its_errors():
     with pytest.raises(ValidationError) as raised:
-        TypeAdapter(list[int]).validate_python([1, "x"])
+        TypeAdapter(list[PositiveInt]).validate_python([0, "x"])
 
-    assert replayed(raised.value).errors() == raised.value.errors(include_url=False)
+    assert replayed(raised.value).errors() == raised.value.errors()
+    assert str(replayed(raised.value)) == str(raised.value)
 
 
 def test_a_class_that_each_run_defines_is_found():

@@ -6,11 +6,11 @@ import asyncio
 import inspect
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 
 import pytest
 
-from felixresp.tasks import ChildFailed, Retry, StepError, current_job
+from felixresp.tasks import ChildFailed, Retry, StepError, TaskTimeout, current_job
 
 
 class Declined(Exception): ...
@@ -114,6 +114,54 @@ def finally_in_a_handler(shop):
             shop.do("undo")
 
 
+def replaced(shop):
+    try:
+        shop.do("charge")
+    except Declined:
+        shop.do("undo")
+        raise KeyError from None
+
+
+def retry_in_an_outer_clause(shop):
+    try:
+        try:
+            shop.do("charge")
+        except Declined:
+            shop.do("undo")
+            raise
+    except Declined:
+        raise Retry from None
+
+
+def retry_in_a_decorator(shop):
+    try:
+        typed(shop)
+    except Declined as error:
+        raise Retry from error
+
+
+def finally_with_a_changed_dict(shop):
+    order = {"last": "undo"}
+    try:
+        shop.do("charge")
+        order["last"] = "ship"
+    finally:
+        shop.do(order["last"])
+
+
+def exit_with_the_outcome(shop):
+    class Order(AbstractContextManager):
+        def __exit__(self, kind, *_):
+            shop.do(["undo", "ship"][kind is None])
+
+    with Order():
+        shop.do("charge")
+
+
+async def in_a_subtask(shop):
+    await asyncio.gather(returned_exceptions(shop))
+
+
 def exit_stack(shop):
     with ExitStack() as undo:
         undo.callback(shop.do, "undo")
@@ -185,6 +233,12 @@ async def own_timeout(shop):
         guarded_finally,
         finally_with_a_flag,
         finally_in_a_handler,
+        replaced,
+        retry_in_an_outer_clause,
+        retry_in_a_decorator,
+        finally_with_a_changed_dict,
+        exit_with_the_outcome,
+        in_a_subtask,
         exit_stack,
         in_a_pool,
         inspected_future,
@@ -218,6 +272,33 @@ def test_an_undo_that_fails_is_retried(run, shop, error):
     assert (run(flow), shop.effects) == (["retry", "retry", "done"], ["undo"])
 
 
+def two_in_a_pool(shop):
+    with suppress(Declined), ThreadPoolExecutor(1) as pool:
+        for future in [pool.submit(shop.do, name) for name in ("book", "charge")]:
+            future.result()
+    shop.do("undo")
+
+
+async def after_a_timeout(shop):
+    async def charge() -> None:
+        if shop.failures.pop("charge", 0):
+            limit.reschedule(0)
+            await asyncio.Event().wait()
+        shop.effect("charge")
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(None) as limit:
+            await current_job().astep("charge", charge)
+    await shop.ado("undo")
+
+
+@pytest.mark.parametrize("flow", [two_in_a_pool, after_a_timeout])
+def test_the_retry_of_an_undo_calls_no_failed_step(run, shop, flow):
+    shop.failures.update(book=1, undo=1)
+
+    assert (run(flow), shop.effects) == (["retry", "done"], ["undo"])
+
+
 # --- no handlers
 
 
@@ -243,6 +324,39 @@ async def async_cleanup(shop):
     finally:
         await asyncio.sleep(0)
         await asyncio.shield(shop.ado("other"))
+
+
+def decorated_callback(shop):
+    def traced(*args, **kwargs):
+        if shop:
+            shop.do(*args, **kwargs)
+
+    with ExitStack() as stack:
+        stack.callback(traced, "other")
+        shop.do("charge")
+
+
+def beside_a_handled_failure(shop):
+    with ThreadPoolExecutor(1) as pool:
+        first = pool.submit(current_job().step, "parse", int, "x")
+        second = pool.submit(shop.do, "charge")
+    if first.exception():
+        shop.do("other")
+    second.result()
+
+
+async def several_before_cleanup(shop):
+    def fail_once() -> None:
+        if current_job().attempt == 1:
+            raise KeyError
+
+    steps = current_job().astep("first", fail_once), shop.ado("charge")
+    tasks = list(map(asyncio.create_task, steps))
+    await asyncio.wait(tasks)
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        await shop.ado("other")
 
 
 def context_manager(shop):
@@ -300,6 +414,9 @@ def reporting(shop):
         cleanup,
         wrapped_before_cleanup,
         async_cleanup,
+        decorated_callback,
+        beside_a_handled_failure,
+        several_before_cleanup,
         context_manager,
         one_thread_for_both,
         awaited_later,
@@ -432,6 +549,23 @@ def test_a_parent_that_only_wraps_the_error_resumes(run, children, worker, queue
     assert [one.outcome for one in worker.run_until_empty()] == ["done", "done"]
 
 
+def test_no_undo_begins_while_a_grandchild_is_redriven(
+    app, run, shop, children, queues
+):
+    @app.task
+    def middle() -> None:
+        children()
+
+    def flow(shop):
+        try:
+            current_job().call("middle", middle.prepare())
+        except ChildFailed:
+            queues.redrive("bank")
+            shop.do("undo")
+
+    assert (run(flow), shop.effects) == (["done"], ["pack", "charge"])
+
+
 # --- attempts
 
 
@@ -454,6 +588,20 @@ def test_progress_resets_the_attempts_and_the_backoff(run, shop):
 
     assert (outcomes[-1], attempts) == ("done", [*range(1, 9)])
     assert counted == [1, 2, 1, 1, 2, 1, 2]
+
+
+@pytest.mark.parametrize(("name", "end"), [("log", "done"), ("log {}", "dead")])
+def test_progress_counts_after_a_kill(run, shop, name, end):
+    def flow(shop):
+        shop.do(name.format(current_job().attempt))
+        for page in "abcd":
+            if shop.failures.pop(page, 0):  # Like a kill, this notes no failed step.
+                raise TaskTimeout
+            shop.do(page)
+
+    shop.failures.update("abcd")
+
+    assert run(flow, max_attempts=2)[-1] == end
 
 
 def test_the_success_of_another_step_is_no_progress(run, shop):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, TypeGuard
 
 from felixresp.client.step_format import is_error
 from felixresp.tasks.errors import Retry, StepError, Suspended
-from felixresp.tasks.steps.concurrency import Caller
+from felixresp.tasks.steps.failures.clauses import clause_raising
 from felixresp.tasks.steps.failures.records import failure_record
 from felixresp.tasks.steps.failures.tracker import FailureTracker, StepFailure, chain
 from felixresp.tasks.steps.run_state import RunState
@@ -31,12 +31,14 @@ _ADVICE = (
 class FailureHandling:
     """The methods ``store`` and ``conclude`` talk to the server."""
 
-    def __init__(self, state: RunState, main: Caller | None) -> None:
-        self.tracker = FailureTracker(main)
+    def __init__(self, state: RunState) -> None:
+        self.tracker = FailureTracker()
         self.joins: dict[str, Join] = {}  # Those that have raised ChildFailed.
         self.is_final = False  # A stored failure has left the task.
         self.failed_step = ""  # The step whose failure has left the task.
         self._state = state
+        # Stored only so that no later run calls their steps after the undo.
+        self._siblings: set[StepFailure] = set()
 
     def store(self, handled: Iterable[StepFailure]) -> None:
         """Store failures before their handler's step begins, or end the run."""
@@ -48,6 +50,13 @@ class FailureHandling:
             elif not isinstance(error, asyncio.CancelledError):
                 self._state.end_with(error)
             self.tracker.remove(failure)
+        for failure in self.new_siblings():
+            self._siblings.add(failure)
+            if _is_storable(failure.error):
+                self._store(failure.step, failure.error)
+
+    def new_siblings(self) -> set[StepFailure]:
+        return set(self.tracker.siblings()) - self._siblings
 
     def _store(self, step: str, error: Exception) -> None:
         with self._state.using() as memory:
@@ -62,7 +71,7 @@ class FailureHandling:
                 raise Suspended(msg)
 
     def needs_server(self, error: BaseException | None) -> bool:
-        return error is None or isinstance(error, Retry)
+        return error is None or isinstance(error, Retry) or bool(self._siblings)
 
     def conclude(self, error: BaseException | None) -> None:
         """Act on how the task has ended. May raise Suspended in place of the error."""
@@ -71,16 +80,19 @@ class FailureHandling:
             self.store(one for one in tracker.unhandled() if _is_storable(one.error))
             return
         behind = tracker.behind(error)
+        siblings = [one for one in self._siblings if not one.is_stored]
         if isinstance(error, Retry) and not tracker.raised_as(error):
             behind = behind or tracker.behind(error.__context__)
-            self._forget(behind)
-        elif behind and all(one.is_stored for one in behind):
+            own = {clause_raising(error)}  # Another clause's steps may be an undo.
+            if not error.__context__ or all(one.handlers <= own for one in behind):
+                self._forget([*behind, *siblings] if behind else [])
+        elif not set(siblings).isdisjoint(behind):  # The task has not handled it.
+            self._forget(siblings)
+        if behind and all(one.is_stored for one in behind):
             self.is_final = True
             self._advise(error, behind[0].step)
-        elif not behind:  # A handler may have raised it.
+        elif not behind:  # A call in a handler may have raised it.
             behind = [one for link in chain(error) for one in tracker.raised_as(link)]
-            if behind and behind[0].is_stored:
-                self._advise(error, behind[0].step)
         steps = [one.step for one in behind if not one.is_stored]
         self.failed_step = steps[0] if steps else ""
         joins = [self.joins[step] for step in steps if step in self.joins]
@@ -90,7 +102,7 @@ class FailureHandling:
     def _forget(self, failures: Iterable[StepFailure]) -> None:
         for failure in failures:
             step, join = failure.step, self.joins.get(failure.step)
-            if not (failure.is_stored or join):
+            if not (failure.is_stored or join or failure in self._siblings):
                 continue
             with self._state.using(despite_end=True) as memory:
                 memory.check_claim()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
@@ -11,18 +12,19 @@ from enum import Enum
 from pathlib import Path
 from traceback import format_tb
 from types import MemberDescriptorType
-from typing import Any, NoReturn
+from typing import Any, NoReturn, cast
 from uuid import UUID
 
 from pydantic_core import PydanticCustomError, ValidationError
 
 from felixresp.tasks.errors import StepError
+from felixresp.tasks.message import running_job
 from felixresp.tasks.steps.failures.classes import STAND_IN, loaded_classes, names_of
 from felixresp.worker.failures import Failure
 
 _TEXT_MAX = 64 * 1024  # Characters of the message, and of all attributes together.
 _TRACE_MAX = 2000
-_DEPTH_MAX = 8
+_DEPTH_MAX = 10
 _COLLECTIONS = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 # By name: the type, how to write a value, and how to read it.
 _SCALARS: dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]] = {
@@ -104,7 +106,7 @@ def _attributes(error: Exception) -> Iterator[tuple[str, object]]:
 
 
 def _validation_errors(error: ValidationError) -> list[dict[str, Any]]:
-    text = error.json(include_url=False, include_context=False)
+    text = error.json(include_url=False)
     if len(text) > _TEXT_MAX:
         text = error.json(include_url=False, include_context=False, include_input=False)
     return list(json.loads(text)[:1000])
@@ -119,6 +121,8 @@ def _message(error: Exception) -> str | None:
 
 def _write(value: Any, depth: int) -> object:
     """Return a JSON scalar, or a type's name and its data. Raises TypeError."""
+    if _is_text(value):
+        value = str(value)
     kind = type(value)
     if value is None or kind in (bool, int, float, str):
         return value
@@ -128,13 +132,20 @@ def _write(value: Any, depth: int) -> object:
     if isinstance(value, Enum):
         return "enum", (names_of(kind, Enum), _write(value.value, depth))
     if depth > 0 and isinstance(value, Exception):
-        return "exception", _write_exception(value, depth // 2)
-    if depth > 0 and kind is dict:
+        return "exception", _write_exception(value, depth - 2)
+    if depth > 0 and kind in (dict, OrderedDict):
         pairs = value.items()
         return "dict", [[_write(one, depth - 1) for one in pair] for pair in pairs]
     if depth > 0 and kind in _COLLECTIONS.values():
         return kind.__name__, [_write(one, depth - 1) for one in value]
     raise TypeError(kind)
+
+
+def _is_text(value: object) -> bool:
+    """Tell that also of Django's lazy translations, which its errors hold."""
+    kind = type(value)
+    is_lazy = kind.__module__ == "django.utils.functional" and hasattr(kind, "lower")
+    return is_lazy or (issubclass(kind, str) and not issubclass(kind, Enum))
 
 
 # --- reading
@@ -210,6 +221,9 @@ def _stand_in(
     module, name = names[0]
 
     def refuse(attribute: str) -> NoReturn:
+        job = running_job.get(None)
+        if job and not job._steps.main:  # A hook, such as Sentry's, inspects it.
+            raise AttributeError(attribute)
         msg = (
             f"the attribute {attribute!r} of the {name} from the step {step!r} could"
             " not be stored: read it within the step, and raise an exception with"
@@ -244,13 +258,13 @@ def _stand_in(
 
 
 def _validation_error(title: str, errors: list[dict[str, Any]]) -> ValidationError:
-    """Only pydantic can make one."""
-    lines: list[Any] = [
-        {
-            "type": PydanticCustomError(one["type"], one["msg"]),
-            "loc": tuple(one["loc"]),
-            "input": one.get("input"),
-        }
-        for one in errors
-    ]
+    """Rebuild pydantic's error, which has no subclasses and no attributes."""
+    lines: list[Any] = []
+    for one in errors:
+        line = one | {"loc": tuple(one["loc"]), "input": one.get("input")}
+        try:
+            ValidationError.from_exception_data(title, [cast(Any, line)])
+        except (KeyError, TypeError):  # Its type is not one of pydantic's own.
+            line["type"] = PydanticCustomError(one["type"], one["msg"], one.get("ctx"))
+        lines.append(line)
     return ValidationError.from_exception_data(title, lines)

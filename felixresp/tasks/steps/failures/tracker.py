@@ -6,49 +6,43 @@ import asyncio
 import sys
 import threading
 from collections.abc import Iterator
-from dataclasses import dataclass
-from itertools import islice
+from dataclasses import dataclass, field
+from itertools import pairwise
 
-from felixresp.tasks.steps import concurrency
-from felixresp.tasks.steps.concurrency import Caller, current_caller
-from felixresp.tasks.steps.failures.cleanup import (
-    has_left_its_handlers,
-    is_cleanup,
-    stack,
-)
-
-_RECENT = 100  # Failures of other callers that each step looks at.
+from felixresp.tasks.errors import Retry
+from felixresp.tasks.steps.concurrency import Caller, current_caller, is_joined
+from felixresp.tasks.steps.failures import clauses
 
 
 @dataclass(eq=False, slots=True)
 class StepFailure:
     step: str
     error: BaseException
-    caller: Caller
+    # The step's caller, then the one that started that, and so on up to the task's.
+    callers: list[Caller]
     is_stored: bool
+    # The ``except`` clauses that have begun a step for it.
+    handlers: set[clauses.Clause | None] = field(default_factory=set)
 
 
 class FailureTracker:
     """A failure is handled once code that has seen it begins another step or wait."""
 
-    def __init__(self, main: Caller | None) -> None:
-        """``main`` runs the task's function."""
-        self._main = main
+    def __init__(self) -> None:
         self._lock = threading.Lock()
         self._unhandled: dict[str, StepFailure] = {}
-        self._seen: dict[Caller, list[StepFailure]] = {}
+        self._by_caller: dict[Caller, list[StepFailure]] = {}  # Those that it may see.
         # By the exception's id(). It passes through several steps if they are nested.
         self._by_error: dict[int, list[StepFailure]] = {}
+        self._undoing: set[Caller] = set()  # They have handled a parallel step's.
 
-    def add(self, step: str, error: BaseException, *, is_stored: bool) -> None:
-        """Note that a step raises this to the calling code."""
-        failure = StepFailure(step, error, current_caller(), is_stored)
+    def add(self, failure: StepFailure) -> None:
         with self._lock:
-            self._by_error.setdefault(id(error), []).append(failure)
-            if not is_stored:
-                self._unhandled[step] = failure
-                self._seen.setdefault(failure.caller, []).append(failure)
-                concurrency.follow_new_tasks()
+            self._by_error.setdefault(id(failure.error), []).append(failure)
+            if not failure.is_stored:
+                self._unhandled[failure.step] = failure
+                for caller in failure.callers:
+                    self._by_caller.setdefault(caller, []).append(failure)
 
     def remove(self, failure: StepFailure) -> None:
         """Note that a handled failure needs nothing more."""
@@ -62,56 +56,80 @@ class FailureTracker:
     def started(self, caller: Caller) -> None:
         """Let work that a handler starts count as a part of that handler."""
         if handled := self.handled_here():
-            self._seen[caller] = handled
+            self._by_caller[caller] = handled
 
     def handled_here(self) -> list[StepFailure]:
         """Return the failures that a step of the calling code would handle."""
-        if not self._unhandled:
-            return []
-        current = sys.exception()
-        passing = self._passing(current) if current and is_cleanup() else []
+        current, caller = sys.exception(), current_caller()
+        is_cleanup = current is not None and clauses.is_cleanup()
         with self._lock:
-            seen = set(self._seen_here(current)).difference(passing)
-            return [one for one in seen if one.step in self._unhandled]
+            seen = self._caught(current)
+            for failure in self._unhandled_of(caller):
+                below = _started_by(caller, failure)
+                if below is None or (not is_cleanup and is_joined(below)):
+                    seen.append(failure)
+            if current is not None and not is_cleanup:
+                for failure in self.behind(current):
+                    failure.handlers.add(clauses.clause_handling(current))
+            passing = self._passing(current) if current and is_cleanup else []
+            handled = [
+                one
+                for one in set(seen).difference(passing)
+                if one.step in self._unhandled
+            ]
+            if any(_started_by(caller, one) for one in handled):
+                self._undoing.add(caller)
+            if not isinstance(current, asyncio.CancelledError):
+                for failure in filter(_has_timed_out, handled):
+                    self._replace_error(failure.error, TimeoutError())
+        return handled
+
+    def siblings(self) -> list[StepFailure]:
+        """Return the unhandled failures of steps that ran beside a handled one."""
+        with self._lock:
+            return [
+                one
+                for by in self._undoing
+                for one in self._unhandled_of(by)
+                if _started_by(by, one)
+            ]
+
+    def _unhandled_of(self, caller: Caller) -> list[StepFailure]:
+        failures = self._by_caller.get(caller, [])
+        failures[:] = [one for one in failures if one.step in self._unhandled]
+        return failures
 
     def _passing(self, current: BaseException) -> list[StepFailure]:
         """Return the failures that pass through a cleanup, perhaps wrapped."""
         passing: set[StepFailure] = set()
         handled: set[StepFailure] = set()
         for error in chain(current):
-            if error is current or has_left_its_handlers(error):
+            if error is current or clauses.has_left_its_handlers(error):
                 passing.update(self.raised_as(error))
             else:
                 handled.update(*map(self.raised_as, chain(error)))
         return list(passing - handled)
 
-    def _seen_here(self, current: BaseException | None) -> Iterator[StepFailure]:
-        caller = current_caller()
-        if own := self._seen.get(caller):
-            own[:] = [one for one in own if one.step in self._unhandled]
-            yield from own
+    def _caught(self, current: BaseException | None) -> list[StepFailure]:
+        caught: list[StepFailure] = []
         for error in chain(current):
             self._note_timeout(error)
-            yield from self._by_error.get(id(error), ())
-        frames = set(stack())
-        for failure in islice(reversed(self._unhandled.values()), _RECENT):
-            trace = failure.error.__traceback__  # It begins where it was caught.
-            if trace and trace.tb_frame in frames:
-                yield failure
-        if caller is self._main:  # As after asyncio.gather(return_exceptions=True).
-            failures = self._unhandled.values()
-            yield from (one for one in failures if concurrency.is_joined(one.caller))
+            caught += self.raised_as(error)
+        return caught
 
     def _note_timeout(self, error: BaseException) -> None:
         """A step that ``asyncio.timeout()`` has cancelled fails with TimeoutError."""
         cause = error.__cause__ or error.__context__
         if type(error) is TimeoutError and isinstance(cause, asyncio.CancelledError):
-            for failure in self._by_error.pop(id(cause), ()):
-                failure.error = error
-                self._by_error.setdefault(id(error), []).append(failure)
+            self._replace_error(cause, error)
+
+    def _replace_error(self, old: BaseException, new: BaseException) -> None:
+        for failure in self._by_error.pop(id(old), ()):
+            failure.error = new
+            self._by_error.setdefault(id(new), []).append(failure)
 
     def behind(self, error: BaseException | None) -> list[StepFailure]:
-        """Return the failures that this exception is, groups, or was raised from."""
+        """Return the failures that this exception is, groups, or stands for."""
         found: list[StepFailure] = []
         unseen, seen = [error], {id(None)}
         while unseen:
@@ -123,10 +141,31 @@ class FailureTracker:
                 found += own
             else:
                 unseen += error.__cause__, *_members(error)
+                if not isinstance(error, Retry) and clauses.replaces_its_context(error):
+                    unseen.append(error.__context__)
         return found
 
     def raised_as(self, error: BaseException) -> list[StepFailure]:
         return self._by_error.get(id(error), [])
+
+
+def _started_by(caller: Caller, failure: StepFailure) -> Caller | None:
+    """Return the asyncio task or call in a pool by which the failure gets to this
+    caller, or None if it has the failure at first hand."""
+    pairs = pairwise(failure.callers)
+    return next((below for below, above in pairs if above is caller), None)
+
+
+def _has_timed_out(failure: StepFailure) -> bool:
+    """Tell whether ``asyncio.timeout()`` or ``wait_for()`` has cancelled the step. The
+    task may have left the handler of the TimeoutError, which is then gone."""
+    error, trace = failure.error, failure.error.__traceback__
+    if not (isinstance(error, asyncio.CancelledError) and trace) or error.args:
+        return False  # The cancel scopes of anyio give a message.
+    code, caller = trace.tb_frame.f_code, failure.callers[0]
+    has_gone_on = isinstance(caller, asyncio.Task) and not caller.cancelling()
+    uses_timeout = "timeout" in code.co_names or "timeout_at" in code.co_names
+    return code is asyncio.wait_for.__code__ or (has_gone_on and uses_timeout)
 
 
 def chain(error: BaseException | None) -> Iterator[BaseException]:

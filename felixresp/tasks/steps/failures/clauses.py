@@ -1,0 +1,191 @@
+"""Find out which ``except`` or ``finally`` clause the calling code is in.
+
+Python sets ``sys.exception()`` in both, so this reads the callers' bytecode. In doubt a
+step is a handler: to retry after an undo is worse than not to retry.
+"""
+
+from __future__ import annotations
+
+import dis
+import inspect
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from types import CodeType, FrameType, TracebackType
+from typing import Literal
+
+Clause = tuple[FrameType, int]  # With the offset at which it begins.
+
+_LIBRARIES = "felixresp.tasks.", "asyncio.", "concurrent.futures.", "contextlib"
+_ANY_ARGUMENTS = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS
+_BRANCHES = "_IF_", "FOR_ITER", "GET_ANEXT", "POP_EXCEPT", "RERAISE"
+_MUTATORS = "add", "append", "clear", "extend", "insert", "pop", "update"
+
+
+def is_cleanup() -> bool:
+    """Tell whether the calling step would be the same without the current exception.
+
+    It is if no branch lies between it and the start of a ``finally`` or ``__exit__``.
+    """
+    current = sys.exception()
+    for frame in _stack():
+        if not _passes_call_on(frame, current):
+            found = _look_back(frame.f_code, frame.f_lasti)
+            if found != "start of function":
+                return found == "finally"
+    return False
+
+
+def has_left_its_handlers(error: BaseException) -> bool:
+    """In a cleanup: tell whether that surrounds the place where the error was raised.
+    Otherwise it is within a handler of the error."""
+    trace = error.__traceback__  # It begins in the last frame that has caught it.
+    if trace is None or trace.tb_frame not in _stack():
+        return True
+    code, offset = trace.tb_frame.f_code, trace.tb_frame.f_lasti
+    nearest = max((at for at in _clause_starts(code) if at <= offset), default=0)
+    _, own = _clause_at(trace, offset)
+    return own == nearest and _look_back(code, offset) == "finally"
+
+
+def clause_handling(error: BaseException) -> Clause | None:
+    """Return the clause that has caught the current exception."""
+    trace = error.__traceback__
+    return trace and _clause_at(trace, trace.tb_frame.f_lasti)
+
+
+def clause_raising(error: BaseException) -> Clause | None:
+    """Return the clause that has caught the error's context, and raised the error."""
+    caught = error.__context__.__traceback__ if error.__context__ else None
+    for trace in reversed(_entries(error)):
+        if caught and trace.tb_frame is caught.tb_frame:
+            return _clause_at(caught, trace.tb_lasti)
+    return None
+
+
+def replaces_its_context(error: BaseException) -> bool:
+    """Tell whether a handler has raised the error with ``raise``. That is not so for a
+    call that fails there, or for a cleanup."""
+    if not (clause := clause_raising(error)):
+        return False
+    last = _entries(error)[-1]
+    code, offset = last.tb_frame.f_code, last.tb_lasti
+    return (
+        last.tb_frame is clause[0]
+        and dis.opname[code.co_code[offset]] == "RAISE_VARARGS"
+        and _look_back(code, offset) != "finally"
+    )
+
+
+# --- frames
+
+
+def _stack() -> Iterator[FrameType]:
+    frame = inspect.currentframe()
+    while frame := frame and frame.f_back:
+        yield frame
+
+
+def _entries(error: BaseException) -> list[TracebackType]:
+    entries, trace = [], error.__traceback__
+    while trace:
+        entries.append(trace)
+        trace = trace.tb_next
+    return entries
+
+
+def _passes_call_on(frame: FrameType, current: BaseException | None) -> bool:
+    """Tell whether the frame is a library's, or a decorator's within the clause."""
+    if frame.f_globals.get("__name__", "").startswith(_LIBRARIES):
+        return True
+    code, trace = frame.f_code, current.__traceback__ if current else None
+    is_wrapper = code.co_flags & _ANY_ARGUMENTS == _ANY_ARGUMENTS
+    has_caught = trace is not None and trace.tb_frame is frame
+    return is_wrapper and not (code.co_argcount or has_caught)
+
+
+# --- bytecode
+
+
+def _clause_at(caught: TracebackType, offset: int) -> Clause:
+    """Return the last clause before the offset that this exception can have reached."""
+    starts = _clauses_around(caught.tb_frame.f_code, caught.tb_lasti)
+    return caught.tb_frame, max((at for at in starts if at <= offset), default=0)
+
+
+@lru_cache(1024)
+def _clauses_around(code: CodeType, offset: int) -> list[int]:
+    """Return the start of each clause that an exception at this offset can reach."""
+    table = getattr(dis.Bytecode(code), "exception_entries", ())
+    reached = set()
+    for _ in table:
+        targets = (row.target for row in table if row.start <= offset < row.end)
+        reached.add(offset := next(targets, -1))
+    return [at for at in _clause_starts(code) if at in reached]
+
+
+def _clause_starts(code: CodeType) -> list[int]:
+    instructions = dis.get_instructions(code)
+    return [one.offset for one in instructions if one.opname == "PUSH_EXC_INFO"]
+
+
+@lru_cache(1024)
+def _look_back(
+    code: CodeType, offset: int
+) -> Literal["finally", "condition", "start of function"]:
+    """Return what comes first on the way back from this offset."""
+    if "pop_all" in code.co_names:  # Its ExitStack runs callbacks only on failure.
+        return "condition"
+    instructions = list(dis.get_instructions(code))
+    changing = _reassigned(instructions) | _mutated(instructions)
+    if code.co_name in ("__exit__", "__aexit__"):  # The arguments are the outcome.
+        changing.update(code.co_varnames[1:4])
+    following = ""
+    for one in reversed([one for one in instructions if one.offset <= offset]):
+        if one.opname == "PUSH_EXC_INFO":
+            is_bare_except = following == "POP_TOP"
+            return "condition" if is_bare_except else "finally"
+        if any(part in one.opname for part in _BRANCHES):  # Also ``except Error``.
+            return "condition"
+        if changing.intersection(_variables(one, "LOAD")):  # Such as ``is_paid``.
+            return "condition"
+        following = one.opname
+    return "start of function"
+
+
+def _mutated(instructions: Sequence[dis.Instruction]) -> set[str]:
+    """Return each ``x`` of ``x.a = ...``, ``x[a] = ...`` and ``x.append()``."""
+    names: set[str] = set()
+    for at, one in enumerate(instructions):
+        if one.opname == "STORE_ATTR" or (
+            one.opcode in dis.hasname and one.argval in _MUTATORS
+        ):
+            names.update(_variables(instructions[at - 1], "LOAD")[-1:])
+        elif one.opname == "STORE_SUBSCR":
+            operands = _variables(instructions[at - 1], "LOAD")
+            names.update(operands[:-1] or _variables(instructions[at - 2], "LOAD")[-1:])
+    return names
+
+
+def _reassigned(instructions: Sequence[dis.Instruction]) -> set[str]:
+    """Return the variables that are assigned in several places of the source."""
+    places = {
+        (name, one.positions)
+        for one in instructions
+        for name in _variables(one, "STORE")
+    }
+    counts = Counter(name for name, _ in places)
+    return {name for name, count in counts.items() if count > 1}
+
+
+def _variables(instruction: dis.Instruction, action: str) -> list[str]:
+    """Return the local variables that the instruction loads or stores. It may have two,
+    as STORE_FAST_LOAD_FAST does."""
+    if instruction.opcode not in (*dis.haslocal, *dis.hasfree):
+        return []
+    names = instruction.argval
+    words = instruction.opname.split("_")
+    actions = [word for word in words if word in ("LOAD", "STORE")]
+    pairs = zip(actions, [names] if isinstance(names, str) else names, strict=False)
+    return [name for does, name in pairs if does == action]
