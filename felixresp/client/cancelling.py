@@ -22,7 +22,14 @@ from felixresp.client.round_trips import (
     in_transaction,
     raise_first_error,
 )
-from felixresp.client.step_format import Parent, children, join_key, joins, steps_key
+from felixresp.client.step_format import (
+    Parent,
+    children,
+    has_succeeded,
+    join_key,
+    joins,
+    steps_key,
+)
 from felixresp.client.waking import wake_parents
 from felixresp.job_format import (
     GROUP,
@@ -63,6 +70,7 @@ class Cancellation:
 
     running_children: list[Place] = field(default_factory=list)  # At any depth.
     parents: set[Parent] = field(default_factory=set)  # For wake_parents().
+    leftovers: list[Place] = field(default_factory=list)  # Of joins with failures.
     has_cancelling: bool = False  # A child was cancelled earlier, and still runs.
     failures: Failures = field(default_factory=dict)  # Of "result" and "steps".
     error: Exception | None = None  # The first.
@@ -92,12 +100,22 @@ def read_jobs(places: list[Place]) -> RoundTrips[list[dict[str, Any]]]:
 def cancel(place: Place, ttl_s: float) -> RoundTrips[bool]:
     """Cancel a job with the library's permissions. Return whether it was unfinished."""
     stream, _ = place
-    rows = yield from read_jobs([place])
-    jobs = yield from _delete(stream, _in_states(rows, UNFINISHED), ttl_s)
+    unfinished = _in_states((yield from read_jobs([place])), UNFINISHED)
+    for job in unfinished:
+        yield from _reach_children(stream, job.job_id)
+    jobs = yield from _delete(stream, unfinished, ttl_s)
     found = yield from end_cancelled(stream, jobs, ttl_s)
     found.raise_failure()
     yield from wake_parents(found.parents)
     return bool(jobs)
+
+
+def _reach_children(stream: str, job_id: str) -> RoundTrips[None]:
+    """Read from the streams that the job waits for. The library raises if one is
+    unavailable, and up to here the cancel can be repeated."""
+    (stored,) = yield [("HGETALL", steps_key(stream, job_id))]
+    awaited, _ = _children_left(fields_of(stored))
+    yield [("XJOB", "GET", key, GROUP, id_) for key, id_ in dict(awaited).items()]
 
 
 def end_cancelled(
@@ -117,7 +135,7 @@ def end_cancelled(
         count = sum(job.state == "suspended" for job in jobs)
     if count:
         try:
-            below = yield from _take_steps(stream, [job.job_id for job in jobs])
+            below = yield from _take_steps(stream, [job.job_id for job in jobs], found)
             yield from _cancel_children(below, found)
         except Exception as error:  # Each client has its own class of error replies.
             found.fail("steps", count, error)
@@ -136,7 +154,10 @@ def discard_steps(
 
     ``known`` are fields that the hash of a single job has had.
     """
-    yield from cancel_children((yield from _take_steps(stream, job_ids, known)))
+    found = Cancellation()
+    below = yield from _take_steps(stream, job_ids, found, known)
+    yield from _cancel_children(below, found)
+    found.raise_failure()
 
 
 def cancel_children(places: list[Place]) -> RoundTrips[bool]:
@@ -184,9 +205,12 @@ def _is_outdated(result: str, job: Deleted) -> bool:
 
 
 def _take_steps(
-    stream: str, job_ids: Sequence[str], known: Mapping[str, str] | None = None
+    stream: str,
+    job_ids: Sequence[str],
+    found: Cancellation,
+    known: Mapping[str, str] | None = None,
 ) -> RoundTrips[list[Place]]:
-    """Delete the jobs' steps, and return the children that may be left."""
+    """Delete the jobs' steps, and return the children that they were waiting for."""
     below = []
     for at in range(0, len(job_ids), _BATCH):
         keys = {one: steps_key(stream, one) for one in job_ids[at : at + _BATCH]}
@@ -194,13 +218,19 @@ def _take_steps(
         replies = yield from in_transaction(*reads, ("DEL", *keys.values()))
         for job_id, stored in zip(keys, replies, strict=False):
             fields = {**(known or {}), **fields_of(stored)}
-            below += yield from _end_joins(stream, job_id, fields)
+            outcomes = (join_key(stream, job_id, name) for name in joins(fields))
+            yield from ask(*(("DEL", key) for key in outcomes))
+            awaited, leftovers = _children_left(fields)
+            below += awaited
+            found.leftovers += leftovers
     return below
 
 
 def _cancel_children(places: list[Place], found: Cancellation) -> RoundTrips[None]:
     """Go down a level at a time: a chain of children may be too long for recursion."""
-    while places:
+    while places or found.leftovers:
+        if not places:  # Last, so that an outage of their queues spares no other child.
+            places, found.leftovers = (yield from _readable(found.leftovers)), []
         below: list[Place] = []
         for stream, group in groupby(sorted(places), itemgetter(0)):
             while batch := list(islice(group, _BATCH)):
@@ -209,7 +239,8 @@ def _cancel_children(places: list[Place], found: Cancellation) -> RoundTrips[Non
                 remaining = _in_states(rows, _REMAINING)
                 jobs = yield from _delete(stream, remaining, RESULT_TTL_S)
                 yield from _store_results(stream, jobs, RESULT_TTL_S, found)
-                below += yield from _take_steps(stream, [job.job_id for job in jobs])
+                job_ids = [job.job_id for job in jobs]
+                below += yield from _take_steps(stream, job_ids, found)
                 yield from _expire_django_records(stream, jobs, RESULT_TTL_S)
                 found.running_children += (
                     (stream, job.entry_id) for job in jobs if job.state == "running"
@@ -258,16 +289,23 @@ def _is_cancelled(stream: str, job: Deleted) -> RoundTrips[bool]:
     return status_of(result or "") == "CANCELLED"
 
 
-def _end_joins(
-    stream: str, job_id: str, fields: Mapping[str, str]
-) -> RoundTrips[list[Place]]:
-    names, below = joins(fields), []
-    yield from ask(*(("DEL", join_key(stream, job_id, name)) for name in names))
-    for name in names:
-        places = [child[1:] for child in children(fields, name)]
-        has_ended = f"step:{name}" in fields or f"failed:{name}" in fields
-        below += (yield from _readable(places)) if has_ended else places
-    return below
+def _children_left(fields: Mapping[str, str]) -> tuple[list[Place], list[Place]]:
+    """Return the children of joins that wait, and of those that ended with failures."""
+    with_errors = {
+        name.removeprefix("results:").rpartition(":")[0]
+        for name, text in fields.items()
+        if name.startswith("results:") and '{"error"' in text
+    }
+    awaited: list[Place] = []
+    leftovers: list[Place] = []
+    for name in joins(fields):
+        places = (child[1:] for child in children(fields, name))
+        record = fields.get(f"step:{name}")
+        if record is None and f"failed:{name}" not in fields:
+            awaited += places
+        elif name in with_errors or not has_succeeded(record):
+            leftovers += places
+    return awaited, leftovers
 
 
 def _readable(places: list[Place]) -> RoundTrips[list[Place]]:
