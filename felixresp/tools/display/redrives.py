@@ -23,6 +23,11 @@ def left_out(orphans: Orphans, advice: str = "") -> list[str]:
     lines = []
     if orphans.count:
         lines.append(f"Left out: {_children(orphans)} {_WHY} {advice}".rstrip())
+    if orphans.doubt:
+        lines.append(
+            "That counts children whose parent this user may not check: repeat this as"
+            f" one who may read it and its steps ({printable(orphans.doubt.encode())})."
+        )
     if orphans.denial:
         lines.append(
             f"This user cannot check for children {_WHY} None of the unchecked jobs is"
@@ -33,7 +38,8 @@ def left_out(orphans: Orphans, advice: str = "") -> list[str]:
 
 def included(orphans: Orphans) -> list[str]:
     """Warn of orphans that were named by their IDs."""
-    return [f"This includes {_children(orphans)} {_WHY}"] if orphans.count else []
+    verb = "may include" if orphans.doubt else "includes"
+    return [f"This {verb} {_children(orphans)} {_WHY}"] if orphans.count else []
 
 
 def not_restarted(restart: Restart | None) -> list[str]:

@@ -52,8 +52,13 @@ class Shop:
             job.step("reserve", self.reserved.append, name)
             calls = [(bill if "nested" in name else charge).prepare(name)]
             calls += [pick.prepare()] if "sibling" in name else []
-            with suppress(ChildFailed if "caught" in name else ()):
+            try:
                 job.gather("pay", calls, return_exceptions="lenient" in name)
+            except ChildFailed:
+                if "undone" in name:
+                    job.step("release", self.reserved.remove, name)
+                if "caught" not in name:
+                    raise
             if "waits" in name:
                 job.wait_for("go", bool, timeout=3600)
 
@@ -197,18 +202,31 @@ def test_a_failure_is_caught_during_the_question(
     assert shop.recover() == []
 
 
-def test_a_user_who_cannot_read_steps_is_warned(shop, server, redis, call):
-    shop.place("plain")
-    shop.place("caught")
-    url = url_for(server, redis, "~pay ~orders +@consume +@manage")
+@pytest.mark.usefixtures("outage")
+@pytest.mark.parametrize(
+    ("keys", "charged"),
+    [("~pay ~orders", WANTED), ("~pay", ["lenient", "lenient waits", "no child"])],
+)
+def test_a_child_in_doubt_is_left_out(shop, server, redis, call, keys, charged):
+    shop.place("undone")
+    shop.place(f"undone after a long error {'x' * 50_000}")
+    url = url_for(server, redis, f"{keys} +@consume +@manage")
 
-    assert "cannot check" in call(f"dead redrive pay --all --yes --url {url}")
-    assert shop.recover() == ["plain"]
+    assert "may not check" in call(f"dead redrive pay --all --yes --url {url}")
+    assert shop.recover() == charged
+
+
+def test_a_child_is_left_out_when_its_parents_steps_have_expired(shop, redis, call):
+    redis.delete(steps_key("orders", shop.place("undone").id))
+
+    assert "Left out: 1 child" in call("dead redrive pay --all --yes")
+    assert shop.recover() == []
 
 
 def test_a_field_parent_of_another_kind_makes_no_orphan(redis, call):
     redis.xgroup_create("pay", "workers", 0, mkstream=True)
     its_own_parent = Parent("pay", "x", "1-0", "step", 0, 1).text()
+    redis.hset(steps_key("pay", "x"), "entry", "1-0")
     for id_, parent in (("1-0", its_own_parent), ("2-0", '["a","b"]')):
         redis.xadd("pay", {"parent": parent}, id_)
         redis.execute_command(f"XNACK pay workers FATAL IDS 1 {id_} FORCE")

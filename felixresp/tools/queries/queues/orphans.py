@@ -3,11 +3,13 @@
 An orphan is a child whose parent has caught its ChildFailed, was cancelled or was
 discarded, or is a dead orphan itself. To run it could repeat what the parent has
 undone. A parent that catches the failure and returns leaves nothing behind, so there is
-no marker to read: this follows from the state of the ancestors.
+no marker to read: this follows from the state of the ancestors. If the user may not
+read enough of that, the child counts as an orphan: only that mistake can be mended.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -28,11 +30,12 @@ _NO_SUCH_JOB = "NOGROUP", "WRONGTYPE", "Invalid stream ID"
 
 class Orphans:
     """Removes orphans from selections, and counts them. Its methods raise ReplyError,
-    except for a missing permission: the jobs then stay selected."""
+    except for a missing permission."""
 
     def __init__(self, group: bytes, *, include: bool = False) -> None:
         self.count = 0
-        self.denial = ""  # The error, if the user may not check some jobs.
+        self.denial = ""  # The error, if the user may not tell which jobs are children.
+        self.doubt = ""  # The error, if some were counted for lack of a permission.
         self._is_off = include or as_text(group) != GROUP
 
     def may_match(self, key: bytes, *which: Arg) -> RoundTrips[bool]:
@@ -117,26 +120,51 @@ class Orphans:
             ("XJOB", "GET", join.stream, GROUP, entry_id or join.entry_id)
             for join, (entry_id, _) in zip(joins, steps, strict=True)
         ]
-        found: list[tuple[bool, Parent | None]] = []
-        for join, reply, stored, job in zip(joins, hashes, steps, jobs, strict=True):
-            entry_id, raised = stored
-            state = fields_of(job).get("state", "finished")
-            if self._is_denied(job) or state not in ("finished", "cancelling"):
-                has_caught = not self._is_denied(reply) and raised is not None
-                found.append((has_caught, _join_of_dead(job)))
-            else:
-                was_discarded = bool(entry_id)  # A success deletes the steps.
-                found.append((was_discarded or not join.return_exceptions, None))
-        return found
+        return [
+            (self._has_abandoned(join, stored, job), _join_of_dead(job))
+            for join, stored, job in zip(joins, hashes, jobs, strict=True)
+        ]
+
+    def _has_abandoned(self, join: Parent, stored: Any, reply: Any) -> bool:
+        """Judge a parent by the replies of HMGET and XJOB GET."""
+        job, denial = fields_of(reply), _denial(reply) or _denial(stored)
+        entry_id, raised = stored if isinstance(stored, list) else (None, None)
+        is_over = job.get("state", "finished") in ("finished", "cancelling")
+        if is_over and not _denial(reply):
+            was_discarded = bool(entry_id)  # A success deletes the steps.
+            return was_discarded or not join.return_exceptions
+        if not denial:  # A parent whose steps have expired would send new children.
+            return raised is not None or not entry_id
+        if join.return_exceptions or _is_held_up_by(join.step, job):
+            return False
+        self.doubt = self.doubt or denial
+        return True
 
     def _is_denied(self, reply: Any) -> bool:
-        """Note a missing permission. Raise an error such as a shard that is down."""
-        if not isinstance(reply, ReplyError) or str(reply).startswith(_NO_SUCH_JOB):
-            return False
-        if "no permissions" not in str(reply).lower():  # redis-py drops the NOPERM.
-            raise reply
-        self.denial = self.denial or str(reply)
-        return True
+        """Note a missing permission for a dead letter itself."""
+        denial = _denial(reply)
+        self.denial = self.denial or denial
+        return bool(denial)
+
+
+def _denial(reply: Any) -> str:
+    """Return the error of a missing permission, or "". Raise any other."""
+    if not isinstance(reply, ReplyError) or str(reply).startswith(_NO_SUCH_JOB):
+        return ""
+    if "no permissions" not in str(reply).lower():  # redis-py drops the NOPERM.
+        raise reply
+    return str(reply)
+
+
+def _is_held_up_by(step: str, parent: dict[str, Any]) -> bool:
+    """Tell from its reason alone that a job waits for this join, or is dead of it
+    without having handled the failure."""
+    state, reason = parent.get("state"), str(parent.get("reason"))
+    if state == "suspended":
+        return reason.startswith(f"waiting for {step}: ")
+    failed = rf"ChildFailed: \d+ of \d+ jobs of the step {re.escape(step)} failed;"
+    is_stored = "--from-start" in reason  # The advice for a stored failure.
+    return state == "dead" and bool(re.match(failed, reason)) and not is_stored
 
 
 def _join_of_dead(reply: Any) -> Parent | None:
