@@ -154,7 +154,7 @@ class Database:
         """Set the isolation level and the timeouts of the statement's transaction."""
         if self._dialect == "postgresql":
             cursor.execute(f"{_READ_COMMITTED}; {_TIMEOUTS.format(TIMEOUT_S)}")
-        elif self._dialect == "mysql" and statement.startswith("SELECT"):
+        elif self._dialect == "mysql" and statement.startswith("SELECT "):
             # With binlog_format=STATEMENT, a DELETE is refused at this level.
             cursor.execute(_READ_COMMITTED)
 

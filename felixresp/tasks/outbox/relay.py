@@ -107,7 +107,8 @@ class Relay:
         """Tell the server that streams of other numbers of partitions get no more rows,
         and so need no workers."""
         server = self._app.server
-        with suppress(RedisError, OSError), until(without_resends()):
+        # With the shortest wait: a silent shard must not hold up the other queues.
+        with suppress(RedisError, OSError), until(Deadline(0, 0)):
             for queue in list(self._app.queues.values()):
                 if old := set(all_streams(server, queue)) - set(queue.streams):
                     server.send([("DEL", relayed_key(stream)) for stream in old])
