@@ -30,9 +30,9 @@ def signal_fields(name: str) -> list[str]:
     return [f"signal:{name}", *(f"signal.{n}:{name}" for n in range(1, SIGNALS_MAX))]
 
 
-def keep(key: str) -> list[Command]:
+def keep(key: str, keep_ms: int = KEEP_MS) -> list[Command]:
     """Never for less than before: the job may be in a long sleep."""
-    return [("PEXPIRE", key, KEEP_MS, condition) for condition in ("NX", "GT")]
+    return [("PEXPIRE", key, keep_ms, condition) for condition in ("NX", "GT")]
 
 
 def error_record(reason: str) -> str:

@@ -98,7 +98,7 @@ def wake_parents(parents: Iterable[Parent]) -> RoundTrips[None]:
 
 
 def send_signal(
-    streams: Sequence[str], job_id: str, name: str, text: str
+    streams: Sequence[str], job_id: str, name: str, text: str, keep_ms: int = KEEP_MS
 ) -> RoundTrips[bool]:
     """Store a signal for an unfinished job in any of these streams, and wake the job.
     Return False if it has no room for another value of that name."""
@@ -111,12 +111,15 @@ def send_signal(
         streams = [one for one, has_begun in found if has_begun] or streams
     has_room = True
     for stream in streams:
-        if not (yield from _add_signal(stream, steps_key(stream, job_id), name, text)):
+        key = steps_key(stream, job_id)
+        if not (yield from _add_signal(stream, key, name, text, keep_ms)):
             has_room = False
     return has_room
 
 
-def _add_signal(stream: str, key: str, name: str, text: str) -> RoundTrips[bool]:
+def _add_signal(
+    stream: str, key: str, name: str, text: str, keep_ms: int
+) -> RoundTrips[bool]:
     """Store the value behind the earlier ones, which may not fit the wait's type."""
     fields = signal_fields(name)
     tried = fields[:1]
@@ -131,7 +134,7 @@ def _add_signal(stream: str, key: str, name: str, text: str) -> RoundTrips[bool]
         ) = yield from in_transaction(
             *(("HSETNX", key, field, text) for field in tried),
             ("HINCRBY", key, "wakes", 1),
-            *keep(key),
+            *keep(key, keep_ms),
             ("HGET", key, tried[-1]),
             ("HGET", key, "entry"),
             ("HEXISTS", key, f"awaited:{name}"),

@@ -6,7 +6,7 @@ import asyncio
 import json
 import math
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
@@ -15,11 +15,11 @@ from redis.exceptions import NoPermissionError
 
 from felixresp.client import cancelling
 from felixresp.client.round_trips import fields_of, raise_first_error, run_trips
-from felixresp.client.step_format import SIGNALS_MAX, steps_key
+from felixresp.client.step_format import KEEP_MS, SIGNALS_MAX, steps_key
 from felixresp.client.waking import send_signal
 from felixresp.job_format import job_id_of, result_key, time_of
 from felixresp.tasks.connection import ConnectionPool, in_thread
-from felixresp.tasks.deploy.search import CLOCK_SKEW_MS, Search
+from felixresp.tasks.deploy.search import CLOCK_SKEW_MS, Found, Search
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed
 from felixresp.tasks.message import current_job
@@ -34,6 +34,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 _PAGE = 1000
 _SEARCH_AFTER_S = 1.0
+_COPY_MS = 86_400_000  # The life of a signal in a queue that only may have its job.
 _warned: set[str] = set()  # The tasks that have waited for a result.
 
 
@@ -123,14 +124,19 @@ class Job(Generic[R_co]):
             raise ValueError(msg)
         text = signal_json(name, value)
 
-        def send(streams: list[str]) -> bool:
-            trips = send_signal(streams, self.id, name, text)
+        def send(streams: list[str], keep_ms: int) -> None:
+            trips = send_signal(streams, self.id, name, text, keep_ms)
             if not run_trips(trips, self.task.app.server.send):
                 message = "job %s holds %d values of the signal %r: dropping another"
                 warn(message, self.id, SIGNALS_MAX, name)
-            return False  # It does not show that the job is there.
 
-        self._apply(send)
+        streams, others = self._search()
+        send(streams, KEEP_MS)
+        if self._rules_out(others, streams):
+            return
+        for stream in (*others.possible, *others.unavailable):
+            with suppress(NoPermissionError):
+                send([stream], _COPY_MS if stream in others.possible else KEEP_MS)
 
     async def asignal(self, name: str, value: object = None) -> None:
         await in_thread(self.signal, name, value)
@@ -138,9 +144,17 @@ class Job(Generic[R_co]):
     def cancel(self, *, any_state: bool = False) -> bool:
         """Cancel a scheduled job, or with ``any_state`` any unfinished one, and its
         children, also dead ones. Return False for any other job."""
-        if not any_state:
-            return self._apply(self._cancel_scheduled)
-        return self._apply(self._cancel_unfinished)
+        cancel = self._cancel_unfinished if any_state else self._cancel_scheduled
+        streams, others = self._search()
+        if cancel(streams):
+            return True
+        if self._rules_out(others, streams):
+            return False
+        for stream in (*others.likely, *others.unavailable):
+            with suppress(NoPermissionError):
+                if cancel([stream]):
+                    return True
+        return False
 
     async def acancel(self, *, any_state: bool = False) -> bool:
         return await in_thread(self.cancel, any_state=any_state)
@@ -198,31 +212,25 @@ class Job(Generic[R_co]):
     def _look_elsewhere(self, own: list[str]) -> str:
         """Return the job's stream, or "". A long wait for the result is worth one
         wider search."""
-        search = Search(self.task.app, self.id, own)
+        search = Search(self.task, self.id, own)
         if time.monotonic() < self._search_at:
             return search.by_keys()
         self._search_at = math.inf
         return search.everywhere().stream
 
-    def _apply(self, change: Callable[[list[str]], bool]) -> bool:
-        """Call ``change`` with streams that may have the job, until it returns True."""
+    def _search(self) -> tuple[list[str], Found]:
+        """Return the job's stream, or else those of its task and the others to try."""
         own = self._streams()
         if not self._may_be_elsewhere:
-            return change(own)
-        found = Search(self.task.app, self.id, own).everywhere()
-        if found.stream:
-            self._stream = found.stream
-            return change([found.stream])
-        if change(own):
-            return True
-        # Wait for an unavailable queue, or fail, only if the job may really be there.
-        if found.unavailable and any(self._places(own)):
-            return False
-        for stream in (*found.possible, *found.unavailable):
-            with suppress(NoPermissionError):
-                if change([stream]):
-                    return True
-        return False
+            return own, Found()
+        found = Search(self.task, self.id, own).everywhere()
+        self._stream = found.stream
+        return [found.stream] if found.stream else own, found
+
+    def _rules_out(self, others: Found, own: list[str]) -> bool:
+        """Tell whether a full scan finds the job in its own queue. That is only worth
+        it to avoid the wait for an unavailable one."""
+        return bool(others.unavailable) and any(self._places(own))
 
     def _places(self, streams: list[str]) -> Iterator[tuple[str, str]]:
         """Yield where the job may be, the cheapest to find first. When it comes due, it

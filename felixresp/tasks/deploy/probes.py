@@ -18,6 +18,7 @@ Replies = dict[str, list[Any]]
 
 _REPLY_S = 0.5
 _THREADS = 32
+_ALL = ""  # No queue has this name.
 _UNAVAILABLE_S, _FORBIDDEN_S = 10, 600  # How long poll() skips such a queue.
 
 
@@ -42,6 +43,19 @@ def poll(pool: ConnectionPool, reads: Reads) -> Replies:
         elif all(isinstance(reply, NoPermissionError) for reply in replies[name]):
             skipped[name] = now + _FORBIDDEN_S
     return replies
+
+
+def may_exist(pool: ConnectionPool, keys: Mapping[str, Sequence[str]]) -> bool:
+    """Tell with one command whether these keys, by stream, are worth a poll(). They are
+    not while a stream is unavailable."""
+    now, skipped = time.monotonic(), pool.skipped_until
+    due = [key for name in keys if skipped.get(name, now) <= now for key in keys[name]]
+    if not due or skipped.get(_ALL, now) > now:
+        return False
+    if replies := _try(pool, {_ALL: [("EXISTS", *due)]}):
+        return replies[_ALL] != [0]  # After an error, poll() finds the forbidden ones.
+    skipped[_ALL] = time.monotonic() + _UNAVAILABLE_S
+    return False
 
 
 def first_value(pool: ConnectionPool, keys: Mapping[str, str]) -> str | None:

@@ -7,7 +7,7 @@ first, so that a job which is there depends on no other.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from felixresp.client.round_trips import Command, fields_of
@@ -16,7 +16,7 @@ from felixresp.job_format import GROUP, job_id_of, result_key, time_of
 from felixresp.tasks.deploy import probes
 
 if TYPE_CHECKING:
-    from felixresp.tasks.app import App
+    from felixresp.tasks.task import Task
 
 CLOCK_SKEW_MS = 1000
 _FEW, _MANY = 5, 1000  # The entries of a stream that the first and second pass read.
@@ -28,24 +28,33 @@ class Found(NamedTuple):
 
     stream: str = ""
     possible: tuple[str, ...] = ()
+    likely: tuple[str, ...] = ()  # The possible ones that are worth a full scan.
     unavailable: tuple[str, ...] = ()
 
 
 class _Sample(NamedTuple):
-    job_ids: list[str | None]  # Of the entries that were read. None is no task's.
+    tasks: dict[str, str]  # Of the entries that were read, by job ID.
+    size: int  # Their number, with those that are no task's.
     has_key: bool
 
 
 class Search:
     """``own`` are the streams of the task's queue. Forbidden ones count as empty."""
 
-    def __init__(self, app: App, job_id: str, own: list[str]) -> None:
-        self._app, self._pool, self._id, self._own = app, app.server, job_id, own
+    def __init__(self, task: Task[..., Any], job_id: str, own: list[str]) -> None:
+        self._task, self._id, self._own = task, job_id, own
+        self._app, self._pool = task.app, task.app.server
 
     def by_keys(self) -> str:
         """Return the stream of another of the app's queues that has a key of the job,
         or "". This is cheap enough for each refresh."""
-        reads = {stream: self._key_reads(stream) for stream in self._declared()}
+        keys = {
+            stream: (steps_key(stream, self._id), result_key(stream, self._id))
+            for stream in self._declared()
+        }
+        if not probes.may_exist(self._pool, keys):
+            return ""
+        reads = {stream: self._key_reads(stream) for stream in keys}
         replies = probes.poll(self._pool, reads)
         return next((one for one in replies if _has_key(replies[one])), "")
 
@@ -62,20 +71,37 @@ class Search:
             return Found(stream)
         longer = [one for one in heads if _may_have_more(heads[one], _FEW)]
         unavailable = [one for one in others if one not in heads]
-        for one in self._own + longer if longer or unavailable else ():
-            if self._holder(self._read([one], *near)):
-                return Found(one)
         # With an outbox the job may still be a row, for any of the app's queues.
         possible = [
             one for one in self._declared() if self._app.outbox and one in heads
         ]
-        for one in longer:
-            head = self._read([one], "-", "+", _MANY)
-            if self._holder(head):
+        for one in self._own if longer or unavailable or possible else ():
+            if self._holder(self._read([one], *near)):
                 return Found(one)
-            if one not in possible and (not head or _may_have_more(head[one], _MANY)):
-                possible.append(one)
-        return Found("", tuple(possible), tuple(unavailable))
+        likely = []
+        for one in longer:
+            samples = self._sample(one, exact, near)
+            if any(self._holder({one: sample}) for sample in samples):
+                return Found(one)
+            if not samples or _may_have_more(samples[0], _MANY):
+                possible += [] if one in possible else [one]
+                likely += [one] if self._is_likely(samples) else []
+        return Found("", tuple(possible), tuple(likely), tuple(unavailable))
+
+    def _sample(self, stream: str, *ranges: tuple[str, str, int]) -> list[_Sample]:
+        """Read the start of a stream, and these ranges too if that is not all of it."""
+        samples = list(self._read([stream], "-", "+", _MANY).values())
+        if samples and _may_have_more(samples[0], _MANY):
+            for one in ranges:
+                samples += self._read([stream], *one).values()
+        return samples
+
+    def _is_likely(self, samples: list[_Sample]) -> bool:
+        """Tell whether to scan a long stream. Most jobs that are not found have ended
+        so long ago that their results have expired."""
+        age_s = time.time() - time_of(self._id) / 1000
+        has_task = any(self._task.name in one.tasks.values() for one in samples)
+        return has_task or not samples or abs(age_s) < self._task.result_ttl
 
     def _read(
         self, streams: list[str], start: str, end: str, count: int
@@ -92,14 +118,14 @@ class Search:
         }
         replies = probes.probe(self._pool, reads)
         return {
-            stream: _Sample(list(_job_ids(scheduled, added)), _has_key(keys))
+            stream: _sample_of(scheduled, added, keys)
             for stream, (scheduled, added, *keys) in replies.items()
         }
 
     def _holder(self, samples: dict[str, _Sample]) -> str:
         """Return the stream that has the job, or ""."""
         for stream, sample in samples.items():
-            if sample.has_key or self._id in sample.job_ids:
+            if sample.has_key or self._id in sample.tasks:
                 return stream
         return ""
 
@@ -133,14 +159,17 @@ def _has_key(replies: list[Any]) -> bool:
 
 def _may_have_more(sample: _Sample, count: int) -> bool:
     """Tell whether a stream of tasks has filled a page of that size."""
-    return len(sample.job_ids) >= count and any(sample.job_ids)
+    return sample.size >= count and bool(sample.tasks)
 
 
-def _job_ids(scheduled: Any, added: Any) -> Iterator[str | None]:
+def _sample_of(scheduled: Any, added: Any, keys: list[Any]) -> _Sample:
     """Read the replies of XSCHEDULE LIST and XRANGE, which may be errors."""
     entries = list(added) if isinstance(added, list) else []
     if isinstance(scheduled, list):
         entries += [(one["id"], one["fields"]) for one in map(fields_of, scheduled)]
-    for entry_id, words in entries:
-        fields = fields_of(words)
-        yield job_id_of(entry_id, fields) if "task" in fields else None
+    tasks = {
+        job_id_of(entry_id, fields): fields["task"]
+        for entry_id, words in entries
+        if "task" in (fields := fields_of(words))
+    }
+    return _Sample(tasks, len(entries), _has_key(keys))

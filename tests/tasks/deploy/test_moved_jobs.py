@@ -14,6 +14,7 @@ import redis
 from felixresp.job_format import job_id_at
 from felixresp.tasks import App, connection, current_job
 from felixresp.tasks.deploy import probes, search
+from felixresp.tasks.message import new_job_id
 from felixresp.tasks.testing import InlineWorker
 from tests.docs.rules import printed, signed_in
 from tests.shards.nodes import Node
@@ -86,6 +87,47 @@ def test_an_unknown_id_changes_no_other_queue(old, new, client):
 
     assert not job.cancel(any_state=True)
     assert client.keys("old*:steps") == []
+
+
+def test_an_expired_id_costs_little_in_a_backlog(app, new, client, monkeypatch):
+    monkeypatch.setattr(search, "_MANY", 6)
+    other = app.task(queue="old", name="other")(approve)
+    *_, last = app.enqueue_many(other.prepare() for _ in range(20))
+    job, replies, send = new.get_result(job_id_at(1)), [], new.app.server.send
+
+    def recording(commands):
+        replies.append(send(commands))
+        return replies[-1]
+
+    monkeypatch.setattr(new.app.server, "send", recording)
+    job.signal("go", 7)
+
+    assert not job.cancel(any_state=True)
+    assert last.id not in str(replies)
+    assert 0 < client.ttl(f"{{old}}:result:{job.id}:steps") <= 86_400
+
+
+def test_a_moved_job_is_cancelled_behind_other_tasks(app, new, monkeypatch):
+    monkeypatch.setattr(search, "_MANY", 6)
+    new.app.configure_queue("old")
+    call = new.using(queue="old").prepare()
+    call.message.id = new_job_id()
+    other = app.task(queue="old", name="other")(approve)
+    app.enqueue_many(other.prepare() for _ in range(20))
+    (job,) = new.app.enqueue_many([call])
+
+    assert new.get_result(job.id).cancel(any_state=True)
+
+
+def test_a_refresh_costs_one_command_for_all_other_queues(new, monkeypatch):
+    job = new.get_result(new.enqueue().id)
+    for number in range(50):
+        new.app.configure_queue(f"other{number}")
+    monkeypatch.setattr(new.app.server, "send", send := Mock(wraps=new.app.server.send))
+    job.refresh()
+
+    commands = [one for call in send.call_args_list for one in call.args[0]]
+    assert sum("other" in str(one) for one in commands) == 1
 
 
 def test_an_id_of_another_form_counts_only_in_its_queue(old, new):
