@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
-from contextlib import suppress
 
+from felixresp.cli.failures import warn
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.job_format import GROUP
 from felixresp.tools.display import redrives
@@ -43,8 +43,11 @@ def warn_of_orphans(
 ) -> None:
     """Warn of the orphans among these keys and entry IDs, which are redriven anyway."""
     orphans = Orphans(group)
-    with suppress(ReplyError):
+    try:
         server.run(orphans.find(named))
+    except (ReplyError, FatalError) as error:  # A parent's shard may be down.
+        if not str(error).startswith("ERR"):  # An older server has no workflows.
+            warn(f"cannot check whether a parent has undone this: {error}")
     for line in redrives.included(orphans):
         print(line, file=sys.stderr)
 

@@ -168,6 +168,8 @@ def test_silent_streams_share_one_wait(shop, app, echo, reader, clock, monkeypat
     assert relay.move(reader) == 0
     assert clock.now - began == pytest.approx(5)
     assert relay.holds["default"].until - clock.now == pytest.approx(5)
+    relay.unmark_old_streams()
+    assert clock.now - began == pytest.approx(5)
 
 
 def test_large_rows_go_in_smaller_batches(shop, echo, relay, reader, monkeypatch):

@@ -4,11 +4,13 @@ import json
 import re
 from contextlib import closing, suppress
 from itertools import count
+from unittest.mock import Mock
 
 import pytest
 
 from felixresp.cli.admin import dead_change
 from felixresp.cli.jobs import change_many
+from felixresp.client.errors import FatalError
 from felixresp.client.round_trips import run_trips
 from felixresp.client.step_format import Parent, steps_key
 from felixresp.tasks import App, ChildFailed, current_job
@@ -221,6 +223,15 @@ def test_a_child_is_left_out_when_its_parents_steps_have_expired(shop, redis, ca
 
     assert "Left out: 1 child" in call("dead redrive pay --all --yes")
     assert shop.recover() == []
+
+
+def test_a_named_child_needs_no_answer_about_its_parent(shop, call, monkeypatch):
+    shop.place("plain")
+    silence = Mock(side_effect=FatalError("the server does not answer"))
+    monkeypatch.setattr(letter_change.Orphans, "_read_parents", silence)
+
+    assert "cannot check" in call(f"dead redrive pay {shop.charge_ids[0]} --yes")
+    assert shop.recover() == ["plain"]
 
 
 def test_a_field_parent_of_another_kind_makes_no_orphan(redis, call):
