@@ -57,7 +57,7 @@ class Suspended(BaseException):
     reason: str
     delay_s: float = 0  # Until the job runs again, unless it is woken before.
     _: KW_ONLY
-    keys: Sequence[str] = ()  # These are kept for as long as the steps.
+    keys: Sequence[str] = ()  # That of the join, if it waits for one.
     sleep: str = ""  # The step's name, if it is a sleep.
     is_absolute: bool = False  # The sleep was given a time, not a duration.
     is_backpressure: bool = False

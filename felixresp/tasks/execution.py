@@ -58,6 +58,7 @@ from felixresp.tasks.retries import Backoff
 from felixresp.tasks.steps import values
 from felixresp.tasks.steps.attempts import AttemptCount
 from felixresp.tasks.steps.concurrency import follow_asyncio_tasks
+from felixresp.tasks.steps.failures.expiry import mark_dead_letter
 from felixresp.tasks.steps.stored import StoredSteps
 from felixresp.worker import CLAIM_MS
 from felixresp.worker.consumer import Entry, nack_command
@@ -431,7 +432,7 @@ class Run:
         delay_s = error.after if isinstance(error, Retry) else None
         if delay_s is None:
             delay_s = self._backoff(self.task, self.attempts.counted)
-        commands = [*self.steps.retrying(), self.nack("FAIL", failure, delay_s)]
+        commands = [*self.steps.retrying(delay_s), self.nack("FAIL", failure, delay_s)]
         return Settlement("retry", commands, failure, delay_s)
 
     def _check(self) -> Settlement | None:
@@ -527,6 +528,8 @@ class Run:
         return Settlement("done", commands, to_parent=report)
 
     def _dead(self, failure: Failure, *options: str | int) -> Settlement:
+        memory, last_reason = self.steps.state.memory, self.delivery.last_reason
+        mark_dead_letter(failure, self.message.id, memory, last_reason)
         result = self._store_failure(failure.reason.decode())
         nack = *self.nack("FATAL", failure), *options
         report = self._report(error_record(failure.reason.decode()))

@@ -84,11 +84,13 @@ class Codec:
         """Return a call as JSON data that is the same in every process, as sets are
         sorted. Values of ``*args`` have their positions as names."""
         listed, named = self.decode_call(args, kwargs)
+        parsed = json.loads(args), json.loads(kwargs)
+        is_plain = values.builtin_form((listed, named)) == values.builtin_form(parsed)
         names, _ = self._parameters(len(listed), tuple(named))
         for at, (name, value) in enumerate(zip(names, listed, strict=False)):
             kind = self._signature.parameters[name].kind
             named[str(at) if kind is inspect.Parameter.VAR_POSITIONAL else name] = value
-        data: dict[str, Any] = values.as_input(named, ())
+        data: dict[str, Any] = named if is_plain else values.as_input(named, ())
         return data
 
     def check_result(self) -> None:

@@ -99,8 +99,9 @@ def as_input(value: Any, omitted: Collection[Path], path: Path = ()) -> Any:
         return as_input(held, omitted, path)
     if isinstance(value, bytes):
         return {BYTES: urlsafe_b64encode(value).decode()}
-    if (parts := _parts(value)) is None:
-        return to_jsonable_python(value, fallback=str)
+    if type(value) in SCALARS or (parts := _parts(value)) is None:
+        is_plain = value is None or type(value) in (str, int, bool)
+        return value if is_plain else to_jsonable_python(value, fallback=str)
     inner = {
         step: as_input(part, omitted, (*path, step))
         for step, part in parts

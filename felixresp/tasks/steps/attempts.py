@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from redis.exceptions import RedisError
 
 from felixresp.client.round_trips import Command
-from felixresp.client.step_format import keep, steps_key
+from felixresp.client.step_format import steps_key
 from felixresp.tasks.connection import until
 from felixresp.tasks.steps.memory import Memory
 
@@ -55,7 +55,7 @@ class AttemptCount:
 
 def note_failure(memory: Memory, step: str) -> list[Command]:
     """Return the commands that go with the retry."""
-    return [("HSET", memory.key, _FAILING, step), *keep(memory.key)]
+    return [("HSET", memory.key, _FAILING, step)]
 
 
 def note_first_step(state: RunState, step: str, reached: Collection[str]) -> None:

@@ -18,7 +18,7 @@ from felixresp.client.step_format import (
     join_key,
     keep,
 )
-from felixresp.job_format import GROUP, result_key
+from felixresp.job_format import GROUP, result_key, status_of
 from felixresp.tasks.errors import ChildFailed, JobFailed, Suspended
 from felixresp.tasks.steps import attempts
 from felixresp.tasks.steps.api import JoinOptions
@@ -192,7 +192,10 @@ class Join:
         if retry:
             flag = f"failed:{self._name}"
             result = result_key(memory.stream, memory.job_id)
-            memory.write(("HDEL", memory.key, flag), ("DEL", result))
+            (old,) = memory.run(ask(("GET", result)))
+            has_failed = status_of(old or "") == "FAILED"  # A cancel may come any time.
+            outdated = [("DELEX", result, "IFEQ", old)] if has_failed else []
+            memory.write(("HDEL", memory.key, flag), *outdated)
         if states == {"waiting"} and waited_s >= _LOOK_MAX_S:
             text = "no child in step %r of job %s has started: does a worker serve it?"
             warn(text, self._name, memory.job_id)

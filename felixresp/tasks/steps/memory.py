@@ -20,7 +20,7 @@ from felixresp.client.round_trips import (
     raise_first_error,
     run_trips,
 )
-from felixresp.client.step_format import KEEP_MS, keep, steps_key
+from felixresp.client.step_format import KEEP_MS, join_key, keep, open_joins, steps_key
 from felixresp.job_format import GROUP
 from felixresp.tasks.connection import ConnectionPool, is_outage
 from felixresp.tasks.errors import StepError, Suspended
@@ -82,6 +82,11 @@ class Memory:
     def store(self, field: str, text: str) -> None:
         self.fields[field] = text  # First, for the children of a cancelled job.
         self.write(("HSET", self.key, field, text))
+
+    def all_keys(self) -> list[str]:
+        """Return this hash's key, and those of the joins that still have outcomes."""
+        joins = open_joins(self.fields.copy())
+        return [self.key, *(join_key(self.stream, self.job_id, one) for one in joins)]
 
     def began(self, name: str) -> dict[str, Any] | None:
         text = self.fields.get(f"began:{name}")
@@ -170,7 +175,7 @@ class Memory:
         # With RETRYCOUNT the run counts for the queue's rates.
         nack += "RETRYCOUNT", self._delivery.attempt - 1
         nack += "DELAY", delay_ms, "REASON", str(wait).encode(errors="replace")
-        kept = [("PEXPIRE", key, KEEP_MS + delay_ms) for key in (self.key, *wait.keys)]
+        kept = [("PEXPIRE", key, KEEP_MS + delay_ms) for key in self.all_keys()]
         reads = wait.reads or [("HGET", self.key, "wakes")]
         unchanged = wait.replies or [self.fields.get("wakes")]
         watch = "WATCH", self.key, *(read[1] for read in reads)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 from felixresp.tasks.connection import ConnectionPool, in_thread
 from felixresp.tasks.errors import ChildFailed, Suspended
 from felixresp.tasks.steps import attempts
+from felixresp.tasks.steps.failures.expiry import check_not_expired
 from felixresp.tasks.steps.memory import Memory
 
 if TYPE_CHECKING:
@@ -64,6 +65,7 @@ class RunState:
         with self._loading:
             if not self.memory:
                 memory = Memory(self.pool, self.delivery, self.job_id, self._asking)
+                check_not_expired(memory, self.delivery.last_reason)
                 attempts.forget_if_redriven(memory)
                 self.memory = memory
         return self.memory

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakKeyDictionary
 
 from felixresp.client.round_trips import Command
-from felixresp.client.step_format import is_error, join_key, open_joins
+from felixresp.client.step_format import KEEP_MS, is_error
 from felixresp.tasks import hooks
 from felixresp.tasks.codec import Codec
 from felixresp.tasks.django.plain import warn_in_atomic
@@ -24,8 +24,16 @@ from felixresp.tasks.steps.api import JoinOptions
 from felixresp.tasks.steps.children import Children
 from felixresp.tasks.steps.concurrency import Caller, is_in_step
 from felixresp.tasks.steps.direct import awaited
-from felixresp.tasks.steps.failures.clauses import is_cleanup, replaces_its_context
-from felixresp.tasks.steps.failures.handling import FailureHandling, ends_the_run
+from felixresp.tasks.steps.failures.clauses import (
+    is_cleanup,
+    is_in_block,
+    replaces_its_context,
+)
+from felixresp.tasks.steps.failures.handling import (
+    FailureHandling,
+    ends_the_run,
+    pause_before,
+)
 from felixresp.tasks.steps.failures.records import exception_of
 from felixresp.tasks.steps.failures.tracker import StepFailure
 from felixresp.tasks.steps.join import Join
@@ -41,6 +49,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _PAUSE_S = 0.02
+# For a ``with`` block to end in a shutdown. To leave it early could roll back or delete
+# what its stored steps have made.
+_BLOCK_S = 10
 _creating = threading.Lock()
 
 
@@ -61,6 +72,7 @@ class StoredSteps:
         self._starters: WeakKeyDictionary[Caller, Caller] | None = None
         self._running: set[str] = set()
         self._has_new_step = False
+        self._give_back_at = 0.0
         self._wait = ""  # The step that is waiting.
 
     # --- the start and end of the task
@@ -107,17 +119,17 @@ class StoredSteps:
 
     def forgetting(self) -> list[Command]:
         """Return the commands that go with the ack."""
+        memory = self.state.memory
+        return [("DEL", *memory.all_keys())] if memory else []
+
+    def retrying(self, delay_s: float) -> list[Command]:
+        """Return the commands that go with a retry."""
         if not (memory := self.state.memory):
             return []
-        joins = map(
-            partial(join_key, memory.stream, memory.job_id), open_joins(memory.fields)
-        )
-        return [("DEL", memory.key, *joins)]
-
-    def retrying(self) -> list[Command]:
-        """Return the commands that go with a retry."""
-        memory, step = self.state.memory, self.failures and self.failures.failed_step
-        return attempts.note_failure(memory, step) if memory and step else []
+        step = self.failures and self.failures.failed_step
+        notes = attempts.note_failure(memory, step) if step else []
+        keep_ms = KEEP_MS + int(delay_s * 1000)
+        return [*notes, *(("PEXPIRE", key, keep_ms) for key in memory.all_keys())]
 
     # --- steps
 
@@ -136,7 +148,7 @@ class StoredSteps:
             try:
                 record = self._store(name, codec, began_s, function(*args, **kwargs))
             except BaseException as error:
-                self._note_failure(name, error, is_stored=False)
+                self._note_failure(name, error)
                 raise
             finally:
                 self._running.remove(name)
@@ -149,17 +161,20 @@ class StoredSteps:
         handled = self._begin(name)
         find = partial(self._find, name, function, handled)
         needs_server = self._must_store(handled) or not self.state.memory
+        began = time.monotonic()
         try:  # The task may cancel a step at any of its awaits.
             codec, record = await self.in_thread(find) if needs_server else find()
             if not record:
                 call = partial(function, *args, **kwargs)
                 record = await self._run_async(name, codec, call)
         except BaseException as error:
-            self._note_failure(name, error, is_stored=False)
+            self._note_failure(name, error, took_s=time.monotonic() - began)
             raise
         return self._outcome(name, codec, record)
 
     async def _run_async(self, name: str, codec: Codec, call: Callable[[], Any]) -> str:
+        if pause_s := pause_before(self.state.memory, name):
+            await asyncio.sleep(pause_s)
         await self.in_thread(self._check_claim)
         while self._waits_to_give_back():
             await asyncio.sleep(_PAUSE_S)
@@ -197,6 +212,9 @@ class StoredSteps:
         """In a shutdown, give the job back instead of beginning a step. Return True
         while other steps are running, which that would cut short."""
         if not (self.shutdown.is_set() and self.main) or is_in_step.get():
+            return False
+        self._give_back_at = self._give_back_at or time.monotonic() + _BLOCK_S
+        if time.monotonic() < self._give_back_at and is_in_block():
             return False
         if not self._running:
             self.state.end_with(Suspended("the worker is shutting down"))
@@ -316,7 +334,7 @@ class StoredSteps:
         is_timeout = self.is_timed_out and isinstance(current, asyncio.CancelledError)
         if current and (is_timeout or ends_the_run(current)) and not is_cleanup():
             self.state.end_with(current)
-        return self.failures.tracker.handled_here() if self.failures else []
+        return self.failures.tracker.begin_step() if self.failures else []
 
     def started(self, caller: Caller) -> None:
         """Note that the calling code starts an asyncio task or a call in a pool."""
@@ -329,7 +347,12 @@ class StoredSteps:
             self.failures.tracker.started(caller)
 
     def _note_failure(
-        self, name: str, error: BaseException, *, is_stored: bool
+        self,
+        name: str,
+        error: BaseException,
+        *,
+        is_stored: bool = False,
+        took_s: float = 0,
     ) -> None:
         if not (main := self.main) or self.state.end:
             return
@@ -338,11 +361,14 @@ class StoredSteps:
             starter = self._starters.get(callers[-1]) if self._starters else None
             callers.append(starter or main)
         concurrency.follow_asyncio_tasks()  # The task may run a loop of its own.
-        self._failures().tracker.add(StepFailure(name, error, callers, is_stored))
+        self._failures().tracker.add(
+            StepFailure(name, error, callers, is_stored, took_s)
+        )
 
     def _store_failures(self, handled: list[StepFailure]) -> None:
         if self._must_store(handled):
             self._failures().store(handled)
+            handled.clear()  # This step's own traceback would keep them in memory.
 
     def _must_store(self, handled: list[StepFailure]) -> bool:
         return bool(

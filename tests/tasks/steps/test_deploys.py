@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+from tempfile import TemporaryDirectory
 from threading import Event
 
 import pytest
 
 from felixresp.tasks import current_job
 from felixresp.tasks.execution import Delivery, Run
+from felixresp.tasks.steps import stored
 
 
 @pytest.fixture
@@ -139,3 +141,26 @@ def test_no_step_begins_in_a_shutdown(app, worker, queues, is_async):
     assert queues.call("HEXISTS", *queues.step_keys(), "step:first")
     (attempt,) = worker.run_until_empty()
     assert (attempt.outcome, attempt.attempt, effects[1:]) == ("done", 1, ["second"])
+
+
+@pytest.mark.parametrize(("limit_s", "ran"), [(600, ["within"]), (0, [])])
+def test_a_shutdown_lets_a_block_end(app, queues, monkeypatch, limit_s, ran):
+    effects = []
+
+    @app.task
+    def flow() -> None:
+        job = current_job()
+        with TemporaryDirectory():
+            job.step("first", job.shutdown.set)
+            job.step("within", effects.append, "within")
+        try:
+            job.step("after", effects.append, "after")
+        except (KeyError, OSError):
+            effects.append("undo")
+
+    monkeypatch.setattr(stored, "_BLOCK_S", limit_s)
+    flow.enqueue()
+    (entry,) = queues.call("XPOLL", "default", "workers", "w")
+    run = Run(app, Delivery.read("default", "default", entry), Event())
+
+    assert (run.call().outcome, effects) == ("suspended", ran)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import inspect
+import weakref
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
@@ -11,6 +13,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 import pytest
 
 from felixresp.tasks import ChildFailed, Retry, StepError, TaskTimeout, current_job
+from felixresp.tasks.steps.failures import handling
 
 
 class Declined(Exception): ...
@@ -162,6 +165,10 @@ async def in_a_subtask(shop):
     await asyncio.gather(returned_exceptions(shop))
 
 
+def within_a_step(shop):
+    current_job().step("outer", typed, shop)
+
+
 def exit_stack(shop):
     with ExitStack() as undo:
         undo.callback(shop.do, "undo")
@@ -239,6 +246,7 @@ async def own_timeout(shop):
         finally_with_a_changed_dict,
         exit_with_the_outcome,
         in_a_subtask,
+        within_a_step,
         exit_stack,
         in_a_pool,
         inspected_future,
@@ -272,6 +280,45 @@ def test_an_undo_that_fails_is_retried(run, shop, error):
     assert (run(flow), shop.effects) == (["retry", "retry", "done"], ["undo"])
 
 
+def test_a_redrive_charges_nothing_after_the_steps_expire(run, shop, worker, queues):
+    run(typed)
+    queues.call("DEL", *queues.step_keys())
+
+    for _ in range(2):
+        queues.redrive()
+        (attempt,) = worker.run_until_empty()
+        assert "steps have expired" in str(attempt.error)
+    assert shop.effects == ["undo"]
+
+
+def test_steps_outlast_a_late_retry(run, queues):
+    days = []
+
+    def flow(shop):
+        days.extend(queues.call("TTL", key) / 86_400 for key in queues.step_keys())
+        shop.do("charge")
+
+    assert run(flow, backoff=100 * 86_400) == ["retry", "done"]
+    assert days[0] > 100
+
+
+def test_handled_failures_are_not_kept_in_memory(run, shop):
+    alive = weakref.WeakSet()
+
+    def flow(shop):
+        for name in shop.failures:
+            try:
+                shop.do(name)
+            except Declined as error:
+                alive.add(error)
+        gc.collect()
+        assert len(alive) < 125
+
+    shop.failures.update(map(str, range(150)))
+
+    assert run(flow, max_attempts=1) == ["done"]
+
+
 def two_in_a_pool(shop):
     with suppress(Declined), ThreadPoolExecutor(1) as pool:
         for future in [pool.submit(shop.do, name) for name in ("book", "charge")]:
@@ -279,20 +326,47 @@ def two_in_a_pool(shop):
     shop.do("undo")
 
 
-async def after_a_timeout(shop):
+async def cancelling_the_charge(shop):
+    began = asyncio.Event()
+
     async def charge() -> None:
+        began.set()
         if shop.failures.pop("charge", 0):
-            limit.reschedule(0)
             await asyncio.Event().wait()
         shop.effect("charge")
 
-    with suppress(TimeoutError):
-        async with asyncio.timeout(None) as limit:
-            await current_job().astep("charge", charge)
-    await shop.ado("undo")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(current_job().astep("charge", charge))
+        with suppress(TimeoutError):  # A later run must not begin the charge.
+            await asyncio.wait_for(
+                began.wait(), 30 if "charge" in shop.failures else 0.2
+            )
+        await shop.ado("book")
 
 
-@pytest.mark.parametrize("flow", [two_in_a_pool, after_a_timeout])
+async def a_cancelled_sibling(shop):
+    try:
+        await cancelling_the_charge(shop)
+    except* Declined:
+        await shop.ado("undo")
+
+
+def test_retry_also_calls_the_cancelled_steps(run, shop, monkeypatch):
+    async def flow(shop):
+        try:
+            await asyncio.wait_for(cancelling_the_charge(shop), 30)
+        except ExceptionGroup:
+            await shop.ado("other")
+            raise Retry from None
+
+    monkeypatch.setattr(handling, "_CANCEL_MARGIN_S", 600)
+    shop.failures["book"] = 1
+
+    assert run(flow, max_attempts=2) == ["retry", "done"]
+    assert sorted(shop.effects) == ["book", "charge", "other"]
+
+
+@pytest.mark.parametrize("flow", [two_in_a_pool, a_cancelled_sibling])
 def test_the_retry_of_an_undo_calls_no_failed_step(run, shop, flow):
     shop.failures.update(book=1, undo=1)
 
@@ -326,14 +400,15 @@ async def async_cleanup(shop):
         await asyncio.shield(shop.ado("other"))
 
 
-def decorated_callback(shop):
+def decorated_cleanup(shop):
     def traced(*args, **kwargs):
         if shop:
             shop.do(*args, **kwargs)
 
-    with ExitStack() as stack:
-        stack.callback(traced, "other")
+    try:
         shop.do("charge")
+    finally:
+        traced("other")
 
 
 def beside_a_handled_failure(shop):
@@ -414,7 +489,7 @@ def reporting(shop):
         cleanup,
         wrapped_before_cleanup,
         async_cleanup,
-        decorated_callback,
+        decorated_cleanup,
         beside_a_handled_failure,
         several_before_cleanup,
         context_manager,

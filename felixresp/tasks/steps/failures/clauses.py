@@ -12,14 +12,16 @@ import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
+from itertools import dropwhile, takewhile
 from types import CodeType, FrameType, TracebackType
 from typing import Literal
 
 Clause = tuple[FrameType, int]  # With the offset at which it begins.
 
-_LIBRARIES = "felixresp.tasks.", "asyncio.", "concurrent.futures.", "contextlib"
+_LIBRARIES = "felixresp.tasks.", "asyncio.", "concurrent.futures."
 _ANY_ARGUMENTS = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS
 _BRANCHES = "_IF_", "FOR_ITER", "GET_ANEXT", "POP_EXCEPT", "RERAISE"
+_OPERANDS = "LOAD_", "BUILD_", "COPY", "SWAP", "EXTENDED_ARG"
 _MUTATORS = "add", "append", "clear", "extend", "insert", "pop", "update"
 
 
@@ -78,6 +80,14 @@ def replaces_its_context(error: BaseException) -> bool:
     )
 
 
+def is_in_block() -> bool:
+    """Tell whether the calling step is within a ``with`` or a ``try`` whose exit code
+    would run if the run ended here."""
+    frames = dropwhile(lambda one: _module(one).startswith(_LIBRARIES), _stack())
+    own = takewhile(lambda one: not _module(one).startswith(_LIBRARIES), frames)
+    return any(_has_exit_code(frame.f_code, frame.f_lasti) for frame in own)
+
+
 # --- frames
 
 
@@ -85,6 +95,10 @@ def _stack() -> Iterator[FrameType]:
     frame = inspect.currentframe()
     while frame := frame and frame.f_back:
         yield frame
+
+
+def _module(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__"))
 
 
 def _entries(error: BaseException) -> list[TracebackType]:
@@ -97,8 +111,10 @@ def _entries(error: BaseException) -> list[TracebackType]:
 
 def _passes_call_on(frame: FrameType, current: BaseException | None) -> bool:
     """Tell whether the frame is a library's, or a decorator's within the clause."""
-    if frame.f_globals.get("__name__", "").startswith(_LIBRARIES):
+    if _module(frame).startswith(_LIBRARIES):
         return True
+    if _module(frame) == "contextlib":  # An ExitStack's callbacks are often an undo.
+        return "ExitStack" not in frame.f_code.co_qualname
     code, trace = frame.f_code, current.__traceback__ if current else None
     is_wrapper = code.co_flags & _ANY_ARGUMENTS == _ANY_ARGUMENTS
     has_caught = trace is not None and trace.tb_frame is frame
@@ -125,6 +141,17 @@ def _clauses_around(code: CodeType, offset: int) -> list[int]:
     return [at for at in _clause_starts(code) if at in reached]
 
 
+@lru_cache(1024)
+def _has_exit_code(code: CodeType, offset: int) -> bool:
+    """Tell whether a clause around this offset is other than an ``except Error``."""
+    for start in _clauses_around(code, offset):
+        names = (one.opname for one in dis.get_instructions(code) if one.offset > start)
+        first = next(name for name in names if not name.startswith(_OPERANDS))
+        if not first.endswith("_MATCH"):
+            return True
+    return False
+
+
 def _clause_starts(code: CodeType) -> list[int]:
     instructions = dis.get_instructions(code)
     return [one.offset for one in instructions if one.opname == "PUSH_EXC_INFO"]
@@ -135,8 +162,6 @@ def _look_back(
     code: CodeType, offset: int
 ) -> Literal["finally", "condition", "start of function"]:
     """Return what comes first on the way back from this offset."""
-    if "pop_all" in code.co_names:  # Its ExitStack runs callbacks only on failure.
-        return "condition"
     instructions = list(dis.get_instructions(code))
     changing = _reassigned(instructions) | _mutated(instructions)
     if code.co_name in ("__exit__", "__aexit__"):  # The arguments are the outcome.

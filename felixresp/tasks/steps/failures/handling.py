@@ -11,15 +11,17 @@ from typing import TYPE_CHECKING, TypeGuard
 
 from felixresp.client.step_format import is_error
 from felixresp.tasks.errors import Retry, StepError, Suspended
-from felixresp.tasks.steps.failures.clauses import clause_raising
+from felixresp.tasks.steps.failures.clauses import Clause, clause_raising
 from felixresp.tasks.steps.failures.records import failure_record
 from felixresp.tasks.steps.failures.tracker import FailureTracker, StepFailure, chain
+from felixresp.tasks.steps.memory import Memory
 from felixresp.tasks.steps.run_state import RunState
 from felixresp.worker.failures import Failure
 
 if TYPE_CHECKING:
     from felixresp.tasks.steps.join import Join
 
+_CANCEL_MARGIN_S = 30
 _ADVICE = (
     "The task has gone on after the failure of the step {step!r}, so that failure is"
     " stored, and a retry or redrive would raise it again. To forget all steps, use"
@@ -37,6 +39,7 @@ class FailureHandling:
         self.is_final = False  # A stored failure has left the task.
         self.failed_step = ""  # The step whose failure has left the task.
         self._state = state
+        self._cancelled: dict[str, set[Clause | None]] = {}  # With their handlers.
         # Stored only so that no later run calls their steps after the undo.
         self._siblings: set[StepFailure] = set()
 
@@ -47,7 +50,9 @@ class FailureHandling:
             if _is_storable(error):
                 self._store(failure.step, error)
                 failure.is_stored = True
-            elif not isinstance(error, asyncio.CancelledError):
+            elif isinstance(error, asyncio.CancelledError):
+                self._note_cancelled(failure)
+            else:
                 self._state.end_with(error)
             self.tracker.remove(failure)
         for failure in self.new_siblings():
@@ -70,8 +75,16 @@ class FailureHandling:
                 msg = f"the step {step} has succeeded after all"
                 raise Suspended(msg)
 
+    def _note_cancelled(self, failure: StepFailure) -> None:
+        """Note that the task has cancelled a step, and gone on. See ``pause_before``."""
+        with self._state.using() as memory:
+            memory.remember(f"cancelled:{failure.step}", f"{failure.took_s:.3f}")
+        self._cancelled[failure.step] = failure.handlers
+
     def needs_server(self, error: BaseException | None) -> bool:
-        return error is None or isinstance(error, Retry) or bool(self._siblings)
+        return (
+            error is None or isinstance(error, Retry) or bool(self.tracker.siblings())
+        )
 
     def conclude(self, error: BaseException | None) -> None:
         """Act on how the task has ended. May raise Suspended in place of the error."""
@@ -86,11 +99,18 @@ class FailureHandling:
             own = {clause_raising(error)}  # Another clause's steps may be an undo.
             if not error.__context__ or all(one.handlers <= own for one in behind):
                 self._forget([*behind, *siblings] if behind else [])
-        elif not set(siblings).isdisjoint(behind):  # The task has not handled it.
+                self._forget_cancelled(own)
+        elif not set(tracker.siblings()).isdisjoint(
+            behind
+        ):  # The task has not handled it.
             self._forget(siblings)
-        if behind and all(one.is_stored for one in behind):
+        else:  # Siblings may have failed late.
+            self.store([])
+        # In nested steps, an exception is stored for the inner one only.
+        stored = {id(one.error): one.step for one in behind if one.is_stored}
+        if behind and all(id(one.error) in stored for one in behind):
             self.is_final = True
-            self._advise(error, behind[0].step)
+            self._advise(error, stored[id(behind[0].error)])
         elif not behind:  # A call in a handler may have raised it.
             behind = [one for link in chain(error) for one in tracker.raised_as(link)]
         steps = [one.step for one in behind if not one.is_stored]
@@ -108,7 +128,16 @@ class FailureHandling:
                 memory.check_claim()
                 stored = "HDEL", memory.key, f"step:{step}", f"raised:{step}"
                 memory.write(stored, *(join.retrying() if join else ()))
+                memory.fields.pop(f"step:{step}", None)
             failure.is_stored = False
+
+    def _forget_cancelled(self, handlers: set[Clause | None]) -> None:
+        steps = [step for step, own in self._cancelled.items() if own == handlers]
+        if steps:
+            with self._state.using(despite_end=True) as memory:
+                memory.write(
+                    ("HDEL", memory.key, *(f"cancelled:{one}" for one in steps))
+                )
 
     def _advise(self, error: BaseException, step: str) -> None:
         with self._state.using(despite_end=True) as memory:
@@ -117,6 +146,13 @@ class FailureHandling:
             if step not in self.joins:
                 error.add_note(f"The step {step!r} failed at:\n{trace.rstrip()}")
             error.add_note(_ADVICE.format(step=step))
+
+
+def pause_before(memory: Memory | None, step: str) -> float:
+    """Return how long to wait before a step that an earlier run has cancelled, as a
+    TaskGroup does. The task will cancel it again, unless its code has changed."""
+    took_s = memory.fields.get(f"cancelled:{step}") if memory else None
+    return 2 * float(took_s) + _CANCEL_MARGIN_S if took_s else 0
 
 
 def _is_storable(error: BaseException) -> TypeGuard[Exception]:

@@ -145,7 +145,9 @@ def _is_text(value: object) -> bool:
     """Tell that also of Django's lazy translations, which its errors hold."""
     kind = type(value)
     is_lazy = kind.__module__ == "django.utils.functional" and hasattr(kind, "lower")
-    return is_lazy or (issubclass(kind, str) and not issubclass(kind, Enum))
+    if is_lazy:
+        return bool(str(value))  # A plural is empty until it gets its number.
+    return issubclass(kind, str) and not issubclass(kind, Enum)
 
 
 # --- reading

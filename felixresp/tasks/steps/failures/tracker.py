@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
+from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
@@ -12,6 +13,8 @@ from itertools import pairwise
 from felixresp.tasks.errors import Retry
 from felixresp.tasks.steps.concurrency import Caller, current_caller, is_joined
 from felixresp.tasks.steps.failures import clauses
+
+_HANDLED_MAX = 100
 
 
 @dataclass(eq=False, slots=True)
@@ -21,6 +24,7 @@ class StepFailure:
     # The step's caller, then the one that started that, and so on up to the task's.
     callers: list[Caller]
     is_stored: bool
+    took_s: float
     # The ``except`` clauses that have begun a step for it.
     handlers: set[clauses.Clause | None] = field(default_factory=set)
 
@@ -31,9 +35,10 @@ class FailureTracker:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._unhandled: dict[str, StepFailure] = {}
-        self._by_caller: dict[Caller, list[StepFailure]] = {}  # Those that it may see.
+        self._by_caller: dict[Caller, set[StepFailure]] = {}  # Unhandled, in its reach.
         # By the exception's id(). It passes through several steps if they are nested.
         self._by_error: dict[int, list[StepFailure]] = {}
+        self._handled: deque[StepFailure] = deque()
         self._undoing: set[Caller] = set()  # They have handled a parallel step's.
 
     def add(self, failure: StepFailure) -> None:
@@ -42,12 +47,26 @@ class FailureTracker:
             if not failure.is_stored:
                 self._unhandled[failure.step] = failure
                 for caller in failure.callers:
-                    self._by_caller.setdefault(caller, []).append(failure)
+                    self._by_caller.setdefault(caller, set()).add(failure)
+            else:
+                self._retire(failure)
 
     def remove(self, failure: StepFailure) -> None:
         """Note that a handled failure needs nothing more."""
         with self._lock:
-            self._unhandled.pop(failure.step, None)
+            if self._unhandled.pop(failure.step, None):
+                self._retire(failure)
+
+    def _retire(self, failure: StepFailure) -> None:
+        """Keep only the latest handled failures, since each holds its frames."""
+        for caller in failure.callers:
+            self._by_caller.get(caller, set()).discard(failure)
+        self._handled.append(failure)
+        if len(self._handled) > _HANDLED_MAX:
+            oldest = self._handled.popleft()
+            self.raised_as(oldest.error).remove(oldest)
+            if not self.raised_as(oldest.error):
+                del self._by_error[id(oldest.error)]
 
     def unhandled(self) -> list[StepFailure]:
         with self._lock:
@@ -55,11 +74,11 @@ class FailureTracker:
 
     def started(self, caller: Caller) -> None:
         """Let work that a handler starts count as a part of that handler."""
-        if handled := self.handled_here():
-            self._by_caller[caller] = handled
+        if handled := self.begin_step():
+            self._by_caller[caller] = set(handled)
 
-    def handled_here(self) -> list[StepFailure]:
-        """Return the failures that a step of the calling code would handle."""
+    def begin_step(self) -> list[StepFailure]:
+        """Note that the calling code begins a step. Return what it thereby handles."""
         current, caller = sys.exception(), current_caller()
         is_cleanup = current is not None and clauses.is_cleanup()
         with self._lock:
@@ -79,9 +98,9 @@ class FailureTracker:
             ]
             if any(_started_by(caller, one) for one in handled):
                 self._undoing.add(caller)
-            if not isinstance(current, asyncio.CancelledError):
-                for failure in filter(_has_timed_out, handled):
-                    self._replace_error(failure.error, TimeoutError())
+            for failure in handled:
+                if current and isinstance(failure.error, asyncio.CancelledError):
+                    failure.handlers.add(clauses.clause_handling(current))
         return handled
 
     def siblings(self) -> list[StepFailure]:
@@ -95,9 +114,8 @@ class FailureTracker:
             ]
 
     def _unhandled_of(self, caller: Caller) -> list[StepFailure]:
-        failures = self._by_caller.get(caller, [])
-        failures[:] = [one for one in failures if one.step in self._unhandled]
-        return failures
+        failures = self._by_caller.get(caller, ())
+        return [one for one in failures if one.step in self._unhandled]
 
     def _passing(self, current: BaseException) -> list[StepFailure]:
         """Return the failures that pass through a cleanup, perhaps wrapped."""
@@ -121,12 +139,9 @@ class FailureTracker:
         """A step that ``asyncio.timeout()`` has cancelled fails with TimeoutError."""
         cause = error.__cause__ or error.__context__
         if type(error) is TimeoutError and isinstance(cause, asyncio.CancelledError):
-            self._replace_error(cause, error)
-
-    def _replace_error(self, old: BaseException, new: BaseException) -> None:
-        for failure in self._by_error.pop(id(old), ()):
-            failure.error = new
-            self._by_error.setdefault(id(new), []).append(failure)
+            for failure in self._by_error.pop(id(cause), ()):
+                failure.error = error
+                self._by_error.setdefault(id(error), []).append(failure)
 
     def behind(self, error: BaseException | None) -> list[StepFailure]:
         """Return the failures that this exception is, groups, or stands for."""
@@ -154,18 +169,6 @@ def _started_by(caller: Caller, failure: StepFailure) -> Caller | None:
     caller, or None if it has the failure at first hand."""
     pairs = pairwise(failure.callers)
     return next((below for below, above in pairs if above is caller), None)
-
-
-def _has_timed_out(failure: StepFailure) -> bool:
-    """Tell whether ``asyncio.timeout()`` or ``wait_for()`` has cancelled the step. The
-    task may have left the handler of the TimeoutError, which is then gone."""
-    error, trace = failure.error, failure.error.__traceback__
-    if not (isinstance(error, asyncio.CancelledError) and trace) or error.args:
-        return False  # The cancel scopes of anyio give a message.
-    code, caller = trace.tb_frame.f_code, failure.callers[0]
-    has_gone_on = isinstance(caller, asyncio.Task) and not caller.cancelling()
-    uses_timeout = "timeout" in code.co_names or "timeout_at" in code.co_names
-    return code is asyncio.wait_for.__code__ or (has_gone_on and uses_timeout)
 
 
 def chain(error: BaseException | None) -> Iterator[BaseException]:
