@@ -7,8 +7,10 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
-from functools import cache, wraps
+from functools import cache, partial, wraps
+from itertools import count
 from typing import Any, TypeAlias
+from weakref import WeakKeyDictionary
 
 from felixresp.tasks.message import TaskContext, running_job
 
@@ -39,6 +41,8 @@ class _PoolCall:
     def __init__(self, job: TaskContext) -> None:
         self.future: _WatchedFuture | None = None
         self.has_returned = False
+        self.number = 0  # The same in every run, if the task's own thread submits it.
+        self.on_cancel: Callable[[int], None] | None = None
         self._job, self._is_in_step = job, is_in_step.get()
 
     def run(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
@@ -56,6 +60,34 @@ class _PoolCall:
 
 # What runs its steps one after the other. A pool's thread serves unrelated calls.
 Caller: TypeAlias = asyncio.Task[Any] | _PoolCall | threading.Thread
+
+
+class Callers:
+    """Which of a run's callers has started which."""
+
+    def __init__(self) -> None:
+        self.dropped: list[int] = []  # Pool calls that were cancelled before they ran.
+        self._starters: WeakKeyDictionary[Caller, Caller] = WeakKeyDictionary()
+        self._numbers = count(1)
+
+    def add(self, caller: Caller, main: Caller) -> None:
+        """Note that the calling code starts this one."""
+        self._starters[caller] = starter = current_caller()
+        is_repeatable = starter is main and not (is_in_step.get() or is_in_event_loop())
+        if isinstance(caller, _PoolCall) and is_repeatable:
+            caller.number, caller.on_cancel = next(self._numbers), self.dropped.append
+
+    def up_to(self, main: Caller) -> list[Caller]:
+        """Return the current caller, the one that has started it, and so on."""
+        callers = [current_caller()]
+        while callers[-1] is not main:
+            callers.append(self._starters.get(callers[-1], main))
+        return callers
+
+
+def pool_call_number() -> int:
+    caller = current_caller()
+    return caller.number if isinstance(caller, _PoolCall) else 0
 
 
 def current_caller() -> Caller:
@@ -94,9 +126,20 @@ def follow_thread_pools() -> None:
         if type(future) is Future:
             future.__class__ = _WatchedFuture
             call.future = future  # type: ignore[assignment]
+        if call.on_cancel:
+            future.add_done_callback(
+                partial(_if_cancelled, call.on_cancel, call.number)
+            )
         return future
 
     ThreadPoolExecutor.submit = submit_with_job  # type: ignore[method-assign]
+
+
+def _if_cancelled(
+    note: Callable[[int], None], number: int, future: Future[Any]
+) -> None:
+    if future.cancelled():
+        note(number)
 
 
 def follow_asyncio_tasks() -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from felixresp.tasks.connection import ConnectionPool, in_thread
 from felixresp.tasks.errors import ChildFailed, Suspended
 from felixresp.tasks.steps import attempts
+from felixresp.tasks.steps.failures import cancelled
 from felixresp.tasks.steps.failures.expiry import check_not_expired
 from felixresp.tasks.steps.memory import Memory
 
@@ -28,6 +29,7 @@ class RunState:
         self.memory: Memory | None = None  # Loaded at the first step.
         # Once this is set no step begins, and the task cannot catch it for good.
         self.end: BaseException | None = None
+        self.dropped_calls: Collection[int] = ()  # Of thread pools, in earlier runs.
         self.asked_at: list[float] = []  # When each unanswered request began.
         self.pool, self.delivery, self.job_id = pool, delivery, job_id
         self._loading = threading.Lock()
@@ -67,6 +69,7 @@ class RunState:
                 memory = Memory(self.pool, self.delivery, self.job_id, self._asking)
                 check_not_expired(memory, self.delivery.last_reason)
                 attempts.forget_if_redriven(memory)
+                self.dropped_calls = cancelled.pool_calls(memory)
                 self.memory = memory
         return self.memory
 

@@ -8,10 +8,10 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import CancelledError
 from contextlib import contextmanager
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeVar
-from weakref import WeakKeyDictionary
 
 from felixresp.client.round_trips import Command
 from felixresp.client.step_format import KEEP_MS, is_error
@@ -24,6 +24,7 @@ from felixresp.tasks.steps.api import JoinOptions
 from felixresp.tasks.steps.children import Children
 from felixresp.tasks.steps.concurrency import Caller, is_in_step
 from felixresp.tasks.steps.direct import awaited
+from felixresp.tasks.steps.failures import cancelled
 from felixresp.tasks.steps.failures.clauses import (
     is_cleanup,
     is_in_block,
@@ -32,7 +33,6 @@ from felixresp.tasks.steps.failures.clauses import (
 from felixresp.tasks.steps.failures.handling import (
     FailureHandling,
     ends_the_run,
-    pause_before,
 )
 from felixresp.tasks.steps.failures.records import exception_of
 from felixresp.tasks.steps.failures.tracker import StepFailure
@@ -69,7 +69,6 @@ class StoredSteps:
         self.is_timed_out = False
         self._app, self._message = app, message
         self._names: set[str] = set()
-        self._starters: WeakKeyDictionary[Caller, Caller] | None = None
         self._running: set[str] = set()
         self._has_new_step = False
         self._give_back_at = 0.0
@@ -139,6 +138,9 @@ class StoredSteps:
         handled = self._begin(name)
         codec, record = self._find(name, function, handled)
         if not record:
+            if concurrency.pool_call_number() in self.state.dropped_calls:
+                msg = f"an earlier run has cancelled the call with the step {name!r}"
+                raise CancelledError(msg)
             self._check_claim()
             warn_in_atomic(self._message, name)
             while self._waits_to_give_back() and not concurrency.is_in_event_loop():
@@ -173,7 +175,8 @@ class StoredSteps:
         return self._outcome(name, codec, record)
 
     async def _run_async(self, name: str, codec: Codec, call: Callable[[], Any]) -> str:
-        if pause_s := pause_before(self.state.memory, name):
+        memory = self.state.memory
+        if memory and (pause_s := cancelled.pause_before(memory, name)):
             await asyncio.sleep(pause_s)
         await self.in_thread(self._check_claim)
         while self._waits_to_give_back():
@@ -336,13 +339,15 @@ class StoredSteps:
             self.state.end_with(current)
         return self.failures.tracker.begin_step() if self.failures else []
 
+    @cached_property
+    def _callers(self) -> concurrency.Callers:
+        return concurrency.Callers()
+
     def started(self, caller: Caller) -> None:
         """Note that the calling code starts an asyncio task or a call in a pool."""
         if not self.main:
             return
-        if self._starters is None:
-            self._starters = WeakKeyDictionary()
-        self._starters[caller] = concurrency.current_caller()
+        self._callers.add(caller, self.main)
         if self.failures:
             self.failures.tracker.started(caller)
 
@@ -356,10 +361,7 @@ class StoredSteps:
     ) -> None:
         if not (main := self.main) or self.state.end:
             return
-        callers = [concurrency.current_caller()]
-        while callers[-1] is not main:
-            starter = self._starters.get(callers[-1]) if self._starters else None
-            callers.append(starter or main)
+        callers = self._callers.up_to(main)
         concurrency.follow_asyncio_tasks()  # The task may run a loop of its own.
         self._failures().tracker.add(
             StepFailure(name, error, callers, is_stored, took_s)
@@ -377,5 +379,5 @@ class StoredSteps:
 
     def _failures(self) -> FailureHandling:
         with _creating:
-            self.failures = self.failures or FailureHandling(self.state)
+            self.failures = self.failures or FailureHandling(self.state, self._callers)
         return self.failures

@@ -7,13 +7,14 @@ import gc
 import inspect
 import weakref
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from threading import Event
 
 import pytest
 
 from felixresp.tasks import ChildFailed, Retry, StepError, TaskTimeout, current_job
-from felixresp.tasks.steps.failures import handling
+from felixresp.tasks.steps.failures import cancelled
 
 
 class Declined(Exception): ...
@@ -326,6 +327,20 @@ def two_in_a_pool(shop):
     shop.do("undo")
 
 
+def dropped_by_a_pool(shop):
+    may_go_on = Event()
+    with ThreadPoolExecutor(1) as pool:
+        booking = pool.submit(shop.do, "book")
+        pool.submit(current_job().step, "slow", may_go_on.wait, 30)
+        shipping = pool.submit(shop.do, "ship")
+        if current_job().attempt > 1:  # A replay is past the slow step at once.
+            wait([shipping], 30)
+        if booking.exception():
+            shipping.cancel()
+        may_go_on.set()
+    shop.do("undo")
+
+
 async def cancelling_the_charge(shop):
     began = asyncio.Event()
 
@@ -359,14 +374,16 @@ def test_retry_also_calls_the_cancelled_steps(run, shop, monkeypatch):
             await shop.ado("other")
             raise Retry from None
 
-    monkeypatch.setattr(handling, "_CANCEL_MARGIN_S", 600)
+    monkeypatch.setattr(cancelled, "_MARGIN_S", 600)
     shop.failures["book"] = 1
 
     assert run(flow, max_attempts=2) == ["retry", "done"]
     assert sorted(shop.effects) == ["book", "charge", "other"]
 
 
-@pytest.mark.parametrize("flow", [two_in_a_pool, a_cancelled_sibling])
+@pytest.mark.parametrize(
+    "flow", [two_in_a_pool, dropped_by_a_pool, a_cancelled_sibling]
+)
 def test_the_retry_of_an_undo_calls_no_failed_step(run, shop, flow):
     shop.failures.update(book=1, undo=1)
 

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, TypeGuard
 
 from felixresp.client.step_format import is_error
 from felixresp.tasks.errors import Retry, StepError, Suspended
+from felixresp.tasks.steps.concurrency import Callers
+from felixresp.tasks.steps.failures import cancelled
 from felixresp.tasks.steps.failures.clauses import Clause, clause_raising
 from felixresp.tasks.steps.failures.records import failure_record
 from felixresp.tasks.steps.failures.tracker import FailureTracker, StepFailure, chain
-from felixresp.tasks.steps.memory import Memory
 from felixresp.tasks.steps.run_state import RunState
 from felixresp.worker.failures import Failure
 
 if TYPE_CHECKING:
     from felixresp.tasks.steps.join import Join
 
-_CANCEL_MARGIN_S = 30
 _ADVICE = (
     "The task has gone on after the failure of the step {step!r}, so that failure is"
     " stored, and a retry or redrive would raise it again. To forget all steps, use"
@@ -33,12 +33,12 @@ _ADVICE = (
 class FailureHandling:
     """The methods ``store`` and ``conclude`` talk to the server."""
 
-    def __init__(self, state: RunState) -> None:
+    def __init__(self, state: RunState, callers: Callers) -> None:
         self.tracker = FailureTracker()
         self.joins: dict[str, Join] = {}  # Those that have raised ChildFailed.
         self.is_final = False  # A stored failure has left the task.
         self.failed_step = ""  # The step whose failure has left the task.
-        self._state = state
+        self._state, self._callers = state, callers
         self._cancelled: dict[str, set[Clause | None]] = {}  # With their handlers.
         # Stored only so that no later run calls their steps after the undo.
         self._siblings: set[StepFailure] = set()
@@ -74,11 +74,12 @@ class FailureHandling:
                 memory.write(("HDEL", memory.key, f"raised:{step}"))
                 msg = f"the step {step} has succeeded after all"
                 raise Suspended(msg)
+            cancelled.note_pool_calls(memory, step, self._callers.dropped)
+            self._callers.dropped.clear()
 
     def _note_cancelled(self, failure: StepFailure) -> None:
-        """Note that the task has cancelled a step, and gone on. See ``pause_before``."""
         with self._state.using() as memory:
-            memory.remember(f"cancelled:{failure.step}", f"{failure.took_s:.3f}")
+            cancelled.note_step(memory, failure.step, failure.took_s)
         self._cancelled[failure.step] = failure.handlers
 
     def needs_server(self, error: BaseException | None) -> bool:
@@ -127,7 +128,11 @@ class FailureHandling:
             with self._state.using(despite_end=True) as memory:
                 memory.check_claim()
                 stored = "HDEL", memory.key, f"step:{step}", f"raised:{step}"
-                memory.write(stored, *(join.retrying() if join else ()))
+                memory.write(
+                    stored,
+                    cancelled.forgetting(memory, step),
+                    *(join.retrying() if join else ()),
+                )
                 memory.fields.pop(f"step:{step}", None)
             failure.is_stored = False
 
@@ -135,9 +140,7 @@ class FailureHandling:
         steps = [step for step, own in self._cancelled.items() if own == handlers]
         if steps:
             with self._state.using(despite_end=True) as memory:
-                memory.write(
-                    ("HDEL", memory.key, *(f"cancelled:{one}" for one in steps))
-                )
+                memory.write(*(cancelled.forgetting(memory, one) for one in steps))
 
     def _advise(self, error: BaseException, step: str) -> None:
         with self._state.using(despite_end=True) as memory:
@@ -146,13 +149,6 @@ class FailureHandling:
             if step not in self.joins:
                 error.add_note(f"The step {step!r} failed at:\n{trace.rstrip()}")
             error.add_note(_ADVICE.format(step=step))
-
-
-def pause_before(memory: Memory | None, step: str) -> float:
-    """Return how long to wait before a step that an earlier run has cancelled, as a
-    TaskGroup does. The task will cancel it again, unless its code has changed."""
-    took_s = memory.fields.get(f"cancelled:{step}") if memory else None
-    return 2 * float(took_s) + _CANCEL_MARGIN_S if took_s else 0
 
 
 def _is_storable(error: BaseException) -> TypeGuard[Exception]:

@@ -1,0 +1,42 @@
+"""Keep later runs from calling the parallel steps that a task has cancelled.
+
+Such a step has no outcome to store, and a replay may reach it before the cancellation.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection
+
+from felixresp.client.round_trips import Command
+from felixresp.tasks.steps.memory import Memory
+
+_MARGIN_S = 30
+
+
+def note_step(memory: Memory, step: str, took_s: float) -> None:
+    """Note an ``async`` step that the task has cancelled, as a TaskGroup does."""
+    memory.remember(f"cancelled:{step}", f"{took_s:.3f}")
+
+
+def pause_before(memory: Memory, step: str) -> float:
+    """Return how long a step waits to be cancelled again. If that does not happen, the
+    code has changed, and the step runs."""
+    took_s = memory.fields.get(f"cancelled:{step}")
+    return 2 * float(took_s) + _MARGIN_S if took_s else 0
+
+
+def note_pool_calls(memory: Memory, failed_step: str, numbers: Collection[int]) -> None:
+    """Note the calls that a pool has dropped after a failure, as ``map`` does."""
+    if numbers:
+        memory.remember(f"dropped:{failed_step}", json.dumps(sorted(numbers)))
+
+
+def pool_calls(memory: Memory) -> set[int]:
+    fields = memory.fields.copy().items()
+    texts = (text for field, text in fields if field.startswith("dropped:"))
+    return {number for text in texts for number in json.loads(text)}
+
+
+def forgetting(memory: Memory, step: str) -> Command:
+    return "HDEL", memory.key, f"cancelled:{step}", f"dropped:{step}"
