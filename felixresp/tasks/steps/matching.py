@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any
 
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from felixresp.tasks.task import Call
 
 Column = Mapping[int, Any]  # The JSON values of one parameter or field, by position.
-# A digest of the ``whole`` column. If its values are lists or objects, also one of
+# A digest of the ``whole`` column. Or, if its values are lists or objects, one of
 # their ``outline``, and the summaries of their ``items`` and ``fields``.
 Summary = dict[str, Any]
 
@@ -68,23 +69,23 @@ class _Summarizer:
         self._room = _FIELDS_MAX
 
     def summary(self, column: Column, depth: int = 0) -> Summary:
-        summary: Summary = {"whole": _digest(column)}
-        fields, items = _fields(column), _items(column)
-        has_objects = any(isinstance(one, dict) for one in column.values())
-        if (has_objects or items) and len(fields) <= self._room and depth < _DEPTH_MAX:
-            self._room -= len(fields)
-            summary["outline"] = _outline(column)
-            summary["items"] = self.summary(items, depth + 1)
-            summary["fields"] = {
-                key: self.summary(values, depth + 1) for key, values in fields.items()
-            }
-        return summary
+        if depth < _DEPTH_MAX and {dict, list} & set(map(type, column.values())):
+            fields = _fields(column)
+            if len(fields) <= self._room:
+                self._room -= len(fields)
+                inner = partial(self.summary, depth=depth + 1)
+                return {
+                    "outline": _outline(column),
+                    "items": inner(_items(column)),
+                    "fields": {key: inner(values) for key, values in fields.items()},
+                }
+        return {"whole": _whole(column)}
 
 
 def _matches(old: Summary, column: Column, *, are_parameters: bool = False) -> bool:
-    if old["whole"] == _digest(column):
-        return True
-    if old.get("outline") != _outline(column):
+    if "whole" in old:
+        return bool(old["whole"] == _whole(column))
+    if old["outline"] != _outline(column):
         return False
     before, now = old["fields"], _fields(column)
     common = before.keys() & now.keys()
@@ -117,6 +118,10 @@ def _items(column: Column) -> Column:
     return dict(enumerate(item for items in lists for item in items))
 
 
+def _whole(column: Column) -> str:
+    return _digest([list(column), list(column.values())])
+
+
 def _outline(column: Column) -> str:
     """Return a digest of all but the contents of lists and objects."""
 
@@ -125,7 +130,7 @@ def _outline(column: Column) -> str:
             return [len(value)]
         return {} if isinstance(value, dict) else value
 
-    return _digest({at: emptied(value) for at, value in column.items()})
+    return _digest([list(column), list(map(emptied, column.values()))])
 
 
 def _distinct(positions: Iterable[int], fields: Sequence[Column]) -> int:

@@ -28,13 +28,14 @@ def pause_before(memory: Memory, step: str) -> float:
 
 def note_pool_calls(memory: Memory, failed_step: str, numbers: Collection[int]) -> None:
     """Note the calls that a pool has dropped after a failure, as ``map`` does."""
-    if numbers:
-        memory.remember(f"dropped:{failed_step}", json.dumps(sorted(numbers)))
+    memory.store(f"dropped:{failed_step}", json.dumps(sorted(numbers)))
 
 
 def pool_calls(memory: Memory) -> set[int]:
-    fields = memory.fields.copy().items()
-    texts = (text for field, text in fields if field.startswith("dropped:"))
+    """Return the dropped calls of all failures that are stored."""
+    fields = memory.fields
+    steps = (one.removeprefix("raised:") for one in fields if one.startswith("raised:"))
+    texts = (fields.get(f"dropped:{step}", "[]") for step in steps)
     return {number for text in texts for number in json.loads(text)}
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, TypeGuard
 
 from felixresp.client.step_format import is_error
 from felixresp.tasks.errors import Retry, StepError, Suspended
-from felixresp.tasks.steps.concurrency import Callers
+from felixresp.tasks.steps.concurrency import Callers, current_caller
 from felixresp.tasks.steps.failures import cancelled
 from felixresp.tasks.steps.failures.clauses import Clause, clause_raising
 from felixresp.tasks.steps.failures.records import failure_record
@@ -48,6 +48,7 @@ class FailureHandling:
         for failure in handled:
             error = failure.error
             if _is_storable(error):
+                self._note_dropped(failure)
                 self._store(failure.step, error)
                 failure.is_stored = True
             elif isinstance(error, asyncio.CancelledError):
@@ -55,6 +56,9 @@ class FailureHandling:
             else:
                 self._state.end_with(error)
             self.tracker.remove(failure)
+        self._store_siblings()
+
+    def _store_siblings(self) -> None:
         for failure in self.new_siblings():
             self._siblings.add(failure)
             if _is_storable(failure.error):
@@ -74,8 +78,13 @@ class FailureHandling:
                 memory.write(("HDEL", memory.key, f"raised:{step}"))
                 msg = f"the step {step} has succeeded after all"
                 raise Suspended(msg)
-            cancelled.note_pool_calls(memory, step, self._callers.dropped)
-            self._callers.dropped.clear()
+
+    def _note_dropped(self, failure: StepFailure) -> None:
+        dropped = self._callers.dropped
+        if dropped and current_caller() is not failure.callers[0]:  # It left its pool.
+            with self._state.using() as memory:
+                cancelled.note_pool_calls(memory, failure.step, dropped)
+            dropped.clear()
 
     def _note_cancelled(self, failure: StepFailure) -> None:
         with self._state.using() as memory:
@@ -94,19 +103,13 @@ class FailureHandling:
             self.store(one for one in tracker.unhandled() if _is_storable(one.error))
             return
         behind = tracker.behind(error)
-        siblings = [one for one in self._siblings if not one.is_stored]
         if isinstance(error, Retry) and not tracker.raised_as(error):
             behind = behind or tracker.behind(error.__context__)
-            own = {clause_raising(error)}  # Another clause's steps may be an undo.
-            if not error.__context__ or all(one.handlers <= own for one in behind):
-                self._forget([*behind, *siblings] if behind else [])
-                self._forget_cancelled(own)
-        elif not set(tracker.siblings()).isdisjoint(
-            behind
-        ):  # The task has not handled it.
-            self._forget(siblings)
-        else:  # Siblings may have failed late.
-            self.store([])
+            self._forget_for_retry(error, behind)
+        elif set(behind) & set(tracker.siblings()):  # It has no handler after all.
+            self._forget(tracker.siblings())
+        else:
+            self._store_siblings()
         # In nested steps, an exception is stored for the inner one only.
         stored = {id(one.error): one.step for one in behind if one.is_stored}
         if behind and all(id(one.error) in stored for one in behind):
@@ -136,8 +139,14 @@ class FailureHandling:
                 memory.fields.pop(f"step:{step}", None)
             failure.is_stored = False
 
-    def _forget_cancelled(self, handlers: set[Clause | None]) -> None:
-        steps = [step for step, own in self._cancelled.items() if own == handlers]
+    def _forget_for_retry(self, retry: Retry, caught: list[StepFailure]) -> None:
+        """Forget what the Retry's own clause has handled."""
+        own = {clause_raising(retry)}
+        if retry.__context__ and any(one.handlers - own for one in caught):
+            return  # The steps of another clause may have been an undo.
+        if caught:
+            self._forget({*caught, *self.tracker.siblings()})
+        steps = [step for step, handlers in self._cancelled.items() if handlers == own]
         if steps:
             with self._state.using(despite_end=True) as memory:
                 memory.write(*(cancelled.forgetting(memory, one) for one in steps))
