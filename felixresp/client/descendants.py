@@ -6,14 +6,14 @@ from typing import Any
 
 from felixresp.client.cancelling import UNFINISHED, Place
 from felixresp.client.round_trips import RoundTrips, fields_of
-from felixresp.client.step_format import children, steps_key
+from felixresp.client.step_format import children, open_joins, steps_key
 from felixresp.job_format import GROUP, job_id_of
 
 _BATCH = 1000
 
 
 def is_any_unfinished(places: list[Place]) -> RoundTrips[bool]:
-    """Tell whether one of the jobs can run, or a child whose success would resume it.
+    """Tell whether one of the jobs can run, or a child that it was waiting for.
 
     Queues that the user may not read are left out.
     """
@@ -23,7 +23,7 @@ def is_any_unfinished(places: list[Place]) -> RoundTrips[bool]:
         if _has_unfinished(jobs):
             return True
         levels.append(list(jobs))
-        places = yield from _failed_joins_children(jobs)
+        places = yield from _awaited_children(jobs)
     for level in reversed(levels[:-1]):  # A child resumes its parent before it ends.
         if _has_unfinished((yield from _read(level))):
             return True
@@ -47,19 +47,17 @@ def _read(places: list[Place]) -> RoundTrips[dict[Place, dict[str, Any]]]:
     return jobs
 
 
-def _failed_joins_children(
-    jobs: dict[Place, dict[str, Any]],
-) -> RoundTrips[list[Place]]:
+def _awaited_children(jobs: dict[Place, dict[str, Any]]) -> RoundTrips[list[Place]]:
+    """Return the children of the joins that these jobs have not ended."""
     keys = [steps_key(stream, job["id"]) for (stream, _), job in jobs.items()]
     below: list[Place] = []
     for at in range(0, len(keys), _BATCH):
         batch = keys[at : at + _BATCH]
-        for key, names in zip(
-            batch, (yield [("HKEYS", key) for key in batch]), strict=True
-        ):
-            for name in names if isinstance(names, list) else ():
-                if name.startswith("failed:"):
-                    (stored,) = yield [("HGETALL", key)]
-                    sent = children(fields_of(stored), name.removeprefix("failed:"))
-                    below += (child[1:] for child in sent)
+        replies = yield [("HKEYS", key) for key in batch]
+        for key, names in zip(batch, replies, strict=True):
+            # With empty values, a join that has raised counts as ended.
+            present = dict.fromkeys(names if isinstance(names, list) else (), "")
+            for step in open_joins(present):
+                (stored,) = yield [("HGETALL", key)]
+                below += (child[1:] for child in children(fields_of(stored), step))
     return below

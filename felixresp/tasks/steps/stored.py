@@ -35,7 +35,7 @@ from felixresp.tasks.steps.failures.handling import (
     ends_the_run,
 )
 from felixresp.tasks.steps.failures.records import exception_of
-from felixresp.tasks.steps.failures.tracker import StepFailure
+from felixresp.tasks.steps.failures.tracker import StepFailure, chain
 from felixresp.tasks.steps.join import Join
 from felixresp.tasks.steps.run_state import RunState
 from felixresp.worker.failures import Failure
@@ -89,11 +89,7 @@ class StoredSteps:
         if not isinstance(end, Suspended):
             outcome = end or error
             self.state.end = None  # Failure hooks may have steps.
-        elif (
-            not error
-            or Failure(error).is_one_of(Suspended)
-            or (error.__context__ is end and replaces_its_context(error))
-        ):
+        elif not (error and _overrides(error, end)):
             outcome = end
         if self.failures and not isinstance(end, Suspended):
             self.failures.conclude(outcome)
@@ -381,3 +377,14 @@ class StoredSteps:
         with _creating:
             self.failures = self.failures or FailureHandling(self.state, self._callers)
         return self.failures
+
+
+def _overrides(error: BaseException, end: Suspended) -> bool:
+    """Tell whether an error counts despite a suspension. That of a cleanup does, but
+    not one that comes of catching the suspension."""
+    if isinstance(error, asyncio.CancelledError | KeyboardInterrupt):
+        return True
+    while error.__context__ and replaces_its_context(error):
+        error = error.__context__
+    is_during = any(link is end for link in chain(error))
+    return is_during and not Failure(error).is_one_of(Suspended)

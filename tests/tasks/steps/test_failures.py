@@ -569,6 +569,16 @@ def test_a_bare_except_does_not_turn_a_wait_into_a_failure(run):
     assert run(flow) == ["done"]
 
 
+def test_an_error_that_comes_of_a_swallowed_wait_is_no_failure(run):
+    def flow(_):
+        ended = []
+        with suppress(BaseException):
+            ended.append(current_job().sleep("pause", 60))
+        ended.pop()
+
+    assert run(flow) == ["done"]
+
+
 def test_a_step_of_a_failure_hook_is_no_handler(app, run, shop):
     app.on_failure(lambda *_: shop.do("other"))
 
