@@ -62,7 +62,7 @@ def test_cancelling_has_the_effects_of_the_task_api(reader, call, redis, server)
     wanted = effects(lambda: album.get_result(JOB_ID).cancel(any_state=True))
 
     assert "CANCELLED" in wanted[result_key("albums", JOB_ID)]
-    assert (wanted["albums"], wanted["photos"]) == (0, 1)
+    assert (wanted["albums"], wanted["photos"]) == (0, 0)
     assert effects(on_the_page) == wanted
     assert effects(lambda: call(f"jobs cancel albums {JOB_ID} --yes")) == wanted
 
