@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from felixresp.client.cancelling import UNFINISHED, read_jobs
 from felixresp.client.descendants import is_any_unfinished
@@ -27,9 +27,6 @@ from felixresp.tasks.steps.failures.records import exception_of
 from felixresp.tasks.steps.matching import begin_join
 from felixresp.tasks.steps.memory import Memory
 from felixresp.worker.failures import warn
-
-if TYPE_CHECKING:
-    pass
 
 _PAGE = 1000  # Outcomes in one command.
 # A parent looks for vanished children after as long as it has waited.
