@@ -136,8 +136,8 @@ def _first_fit(memory: Memory, signal: str, codec: Codec) -> tuple[str, list[str
             cause = type(error).__name__  # Its message may quote the value.
             if isinstance(error, SerializationError):
                 cause = str(error).partition(f"{signal!r}: ")[2]
-            message = "job %s drops a signal %r that does not fit its type: %.300r"
-            warn(message, memory.job_id, signal, cause)
+            message = "job %s drops a signal %r that does not fit its type: %r"
+            warn(message, memory.job_id, signal, cause[:300])
             misfits.append(field)
         else:
             return values.record_of(text), misfits
