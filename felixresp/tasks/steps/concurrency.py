@@ -16,18 +16,22 @@ from felixresp.tasks.message import TaskContext, running_job
 
 is_in_step: ContextVar[bool] = ContextVar("felixresp.tasks.is_in_step", default=False)
 _thread = threading.local()
+_CANCEL_S = 5  # A task may ignore its cancellation.
 
 
 class _WatchedFuture(Future[Any]):
     """Knows whether its outcome was retrieved, as an asyncio future does."""
 
     is_retrieved = False
+    before_retrieval: list[Callable[[], None]]
 
     def result(self, timeout: float | None = None) -> Any:
         try:
             return super().result(timeout)
         finally:
             self.is_retrieved = self.done()
+            while self.is_retrieved and self.before_retrieval:
+                self.before_retrieval.pop()()
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         error = super().exception(timeout)
@@ -40,10 +44,16 @@ class _PoolCall:
 
     def __init__(self, job: TaskContext) -> None:
         self.future: _WatchedFuture | None = None
+        self.before_retrieval: list[Callable[[], None]] = []
         self.has_returned = False
         self.number = 0  # The same in every run, if the task's own thread submits it.
         self.on_cancel: Callable[[int], None] | None = None
         self._job, self._is_in_step = job, is_in_step.get()
+
+    def watch(self, future: Any) -> None:
+        future.__class__ = _WatchedFuture
+        future.before_retrieval = self.before_retrieval
+        self.future = future
 
     def run(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         job, step = running_job.set(self._job), is_in_step.set(self._is_in_step)
@@ -68,6 +78,8 @@ class Callers:
     def __init__(self) -> None:
         self.dropped: list[int] = []  # Pool calls that were cancelled before they ran.
         self._starters: WeakKeyDictionary[Caller, Caller] = WeakKeyDictionary()
+        self._tasks: WeakKeyDictionary[Caller, set[asyncio.Task[Any]]]  # Unfinished.
+        self._tasks = WeakKeyDictionary()
         self._numbers = count(1)
 
     def add(self, caller: Caller, main: Caller) -> None:
@@ -76,6 +88,18 @@ class Callers:
         is_repeatable = starter is main and not (is_in_step.get() or is_in_event_loop())
         if isinstance(caller, _PoolCall) and is_repeatable:
             caller.number, caller.on_cancel = next(self._numbers), self.dropped.append
+        elif isinstance(caller, asyncio.Task) and not is_in_step.get():
+            tasks = self._tasks.setdefault(starter, set())
+            tasks.add(caller)
+            caller.add_done_callback(tasks.discard)
+
+    async def let_cancelled_tasks_end(self) -> None:
+        """Wait for the tasks that the calling code has cancelled but not awaited, so
+        that their steps count as cancelled before an undo begins."""
+        tasks = self._tasks.get(current_caller(), set())
+        if cancelled := {one for one in tasks if one.cancelling()}:
+            tasks -= cancelled
+            await asyncio.wait(cancelled, timeout=_CANCEL_S)
 
     def up_to(self, main: Caller) -> list[Caller]:
         """Return the current caller, the one that has started it, and so on."""
@@ -88,6 +112,12 @@ class Callers:
 def pool_call_number() -> int:
     caller = current_caller()
     return caller.number if isinstance(caller, _PoolCall) else 0
+
+
+def before_retrieval(callback: Callable[[], None]) -> None:
+    """In a pool's call, have its future's ``result()`` call this before it ends."""
+    if isinstance(caller := current_caller(), _PoolCall):
+        caller.before_retrieval.append(callback)
 
 
 def current_caller() -> Caller:
@@ -124,8 +154,7 @@ def follow_thread_pools() -> None:
         job._steps.started(call)
         future: Any = submit(pool, call.run, function, *args, **kwargs)
         if type(future) is Future:
-            future.__class__ = _WatchedFuture
-            call.future = future  # type: ignore[assignment]
+            call.watch(future)
         if call.on_cancel:
             future.add_done_callback(
                 partial(_if_cancelled, call.on_cancel, call.number)

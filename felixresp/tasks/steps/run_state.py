@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from felixresp.tasks.connection import ConnectionPool, in_thread
@@ -13,6 +14,7 @@ from felixresp.tasks.errors import ChildFailed, Suspended
 from felixresp.tasks.steps import attempts
 from felixresp.tasks.steps.failures import cancelled
 from felixresp.tasks.steps.failures.expiry import check_not_expired
+from felixresp.tasks.steps.failures.order import StepOrder
 from felixresp.tasks.steps.memory import Memory
 
 if TYPE_CHECKING:
@@ -29,10 +31,14 @@ class RunState:
         self.memory: Memory | None = None  # Loaded at the first step.
         # Once this is set no step begins, and the task cannot catch it for good.
         self.end: BaseException | None = None
-        self.dropped_calls: Collection[int] = ()  # Of thread pools, in earlier runs.
+        self.dropped_calls: dict[int, str] = {}  # Of thread pools, in earlier runs.
         self.asked_at: list[float] = []  # When each unanswered request began.
         self.pool, self.delivery, self.job_id = pool, delivery, job_id
         self._loading = threading.Lock()
+
+    @cached_property
+    def order(self) -> StepOrder:
+        return StepOrder(self._asking)
 
     def end_with(self, error: BaseException) -> NoReturn:
         self.end = self.end or error
@@ -70,6 +76,7 @@ class RunState:
                 check_not_expired(memory, self.delivery.last_reason)
                 attempts.forget_if_redriven(memory)
                 self.dropped_calls = cancelled.pool_calls(memory)
+                self.order.load(memory.fields)
                 self.memory = memory
         return self.memory
 

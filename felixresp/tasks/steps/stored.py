@@ -133,8 +133,12 @@ class StoredSteps:
     ) -> Any:
         handled = self._begin(name)
         codec, record = self._find(name, function, handled)
-        if not record:
-            if concurrency.pool_call_number() in self.state.dropped_calls:
+        self._note_order(name)
+        if record:
+            self.state.order.wait_turn(name)
+        else:
+            if failed := self.state.dropped_calls.get(concurrency.pool_call_number()):
+                self.state.order.wait_for([failed])
                 msg = f"an earlier run has cancelled the call with the step {name!r}"
                 raise CancelledError(msg)
             self._check_claim()
@@ -156,13 +160,17 @@ class StoredSteps:
     async def astep(
         self, name: str, function: Callable[..., Any], args: Any, kwargs: Any
     ) -> Any:
+        await self._callers.let_cancelled_tasks_end()
         handled = self._begin(name)
         find = partial(self._find, name, function, handled)
         needs_server = self._must_store(handled) or not self.state.memory
         began = time.monotonic()
         try:  # The task may cancel a step at any of its awaits.
             codec, record = await self.in_thread(find) if needs_server else find()
-            if not record:
+            self._note_order(name)
+            if record:
+                await self.state.order.await_turn(name)
+            else:
                 call = partial(function, *args, **kwargs)
                 record = await self._run_async(name, codec, call)
         except BaseException as error:
@@ -281,6 +289,7 @@ class StoredSteps:
             return wait(name, *args)
 
     async def await_(self, wait: Callable[..., T], name: str, *args: Any) -> T:
+        await self._callers.let_cancelled_tasks_end()
         handled = self._begin(name)
         with self._waiting(name):
             must_store = self._must_store(handled)
@@ -347,6 +356,11 @@ class StoredSteps:
         if self.failures:
             self.failures.tracker.started(caller)
 
+    def _note_order(self, name: str) -> None:
+        # A step within a step is not replayed.
+        if concurrency.current_caller() is not self.main and not is_in_step.get():
+            self.state.order.note_start(name)
+
     def _note_failure(
         self,
         name: str,
@@ -357,6 +371,8 @@ class StoredSteps:
     ) -> None:
         if not (main := self.main) or self.state.end:
             return
+        if self.state.memory:
+            self.state.order.note_failure(name)
         callers = self._callers.up_to(main)
         concurrency.follow_asyncio_tasks()  # The task may run a loop of its own.
         self._failures().tracker.add(

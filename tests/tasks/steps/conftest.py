@@ -1,8 +1,11 @@
 from __future__ import annotations
 
+import inspect
+
 import pytest
 
 from felixresp.client.round_trips import fields_of
+from tests.tasks.steps.shop import Shop
 
 
 class Queues:
@@ -34,3 +37,26 @@ class Queues:
 @pytest.fixture
 def queues(app):
     return Queues(app)
+
+
+@pytest.fixture
+def shop():
+    return Shop()
+
+
+@pytest.fixture
+def run(app, worker, shop):
+    """Run ``flow(shop)`` as a job, and return the outcomes of its attempts."""
+
+    def run(flow, **options):
+        def plain() -> None:
+            flow(shop)
+
+        async def awaiting() -> None:
+            await flow(shop)
+
+        body = awaiting if inspect.iscoroutinefunction(flow) else plain
+        app.task(name="flow", **options)(body).enqueue()
+        return [one.outcome for one in worker.run_until_empty() if one.task == "flow"]
+
+    return run

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import inspect
 import weakref
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from threading import Event
@@ -15,52 +13,7 @@ import pytest
 
 from felixresp.tasks import ChildFailed, Retry, StepError, TaskTimeout, current_job
 from felixresp.tasks.steps.failures import cancelled
-
-
-class Declined(Exception): ...
-
-
-class Shop:
-    """Each step has its name as its effect, once its ``failures`` are used up."""
-
-    def __init__(self):
-        self.effects, self.failures, self.error = [], Counter(charge=1), Declined
-
-    def effect(self, name: str) -> None:
-        if self.failures[name] > 0:
-            self.failures[name] -= 1
-            raise self.error
-        self.effects.append(name)
-
-    def do(self, name):
-        current_job().step(name, self.effect, name)
-
-    async def ado(self, name):
-        await current_job().astep(name, self.effect, name)
-
-
-@pytest.fixture
-def shop():
-    return Shop()
-
-
-@pytest.fixture
-def run(app, worker, shop):
-    """Run ``flow(shop)`` as a job, and return the outcomes of its attempts."""
-
-    def run(flow, **options):
-        def plain() -> None:
-            flow(shop)
-
-        async def awaiting() -> None:
-            await flow(shop)
-
-        body = awaiting if inspect.iscoroutinefunction(flow) else plain
-        app.task(name="flow", **options)(body).enqueue()
-        return [one.outcome for one in worker.run_until_empty() if one.task == "flow"]
-
-    return run
-
+from tests.tasks.steps.shop import Declined
 
 # --- handlers
 

@@ -31,13 +31,16 @@ def note_pool_calls(memory: Memory, failed_step: str, numbers: Collection[int]) 
     memory.store(f"dropped:{failed_step}", json.dumps(sorted(numbers)))
 
 
-def pool_calls(memory: Memory) -> set[int]:
-    """Return the dropped calls of all failures that are stored."""
+def pool_calls(memory: Memory) -> dict[int, str]:
+    """Return the dropped calls of all stored failures, each with the failed step."""
     fields = memory.fields
     steps = (one.removeprefix("raised:") for one in fields if one.startswith("raised:"))
-    texts = (fields.get(f"dropped:{step}", "[]") for step in steps)
-    return {number for text in texts for number in json.loads(text)}
+    return {
+        number: step
+        for step in steps
+        for number in json.loads(fields.get(f"dropped:{step}", "[]"))
+    }
 
 
 def forgetting(memory: Memory, step: str) -> Command:
-    return "HDEL", memory.key, f"cancelled:{step}", f"dropped:{step}"
+    return "HDEL", memory.key, f"cancelled:{step}", f"dropped:{step}", f"order:{step}"

@@ -43,8 +43,9 @@ class FailureHandling:
         # Stored only so that no later run calls their steps after the undo.
         self._siblings: set[StepFailure] = set()
 
-    def store(self, handled: Iterable[StepFailure]) -> None:
+    def store(self, handled: list[StepFailure]) -> None:
         """Store failures before their handler's step begins, or end the run."""
+        self._store_order(handled)
         for failure in handled:
             error = failure.error
             if _is_storable(error):
@@ -57,6 +58,12 @@ class FailureHandling:
                 self._state.end_with(error)
             self.tracker.remove(failure)
         self._store_siblings()
+
+    def _store_order(self, handled: list[StepFailure]) -> None:
+        parallel = (one for one in handled if one.has_left_its_caller)
+        if steps := {one.step for one in parallel if _is_storable(one.error)}:
+            with self._state.using() as memory:
+                self._state.order.store(memory, steps)
 
     def _store_siblings(self) -> None:
         for failure in self.new_siblings():
@@ -100,14 +107,14 @@ class FailureHandling:
         """Act on how the task has ended. May raise Suspended in place of the error."""
         tracker = self.tracker
         if error is None:  # A parent may get this result, and the ack still be lost.
-            self.store(one for one in tracker.unhandled() if _is_storable(one.error))
+            self.store([one for one in tracker.unhandled() if _is_storable(one.error)])
             return
         behind = tracker.behind(error)
         if isinstance(error, Retry) and not tracker.raised_as(error):
             behind = behind or tracker.behind(error.__context__)
             self._forget_for_retry(error, behind)
         elif set(behind) & set(tracker.siblings()):  # It has no handler after all.
-            self._forget(tracker.siblings())
+            self._forget(tracker.siblings_of(behind))
         else:
             self._store_siblings()
         # In nested steps, an exception is stored for the inner one only.
@@ -145,7 +152,7 @@ class FailureHandling:
         if retry.__context__ and any(one.handlers - own for one in caught):
             return  # The steps of another clause may have been an undo.
         if caught:
-            self._forget({*caught, *self.tracker.siblings()})
+            self._forget({*caught, *self.tracker.siblings_of(caught)})
         steps = [step for step, handlers in self._cancelled.items() if handlers == own]
         if steps:
             with self._state.using(despite_end=True) as memory:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
+from weakref import WeakKeyDictionary
 
 from felixresp.tasks.errors import Retry
 from felixresp.tasks.steps.concurrency import Caller, current_caller, is_joined
@@ -27,6 +28,7 @@ class StepFailure:
     took_s: float
     # The ``except`` clauses that have begun a step for it.
     handlers: set[clauses.Clause | None] = field(default_factory=set)
+    has_left_its_caller: bool = False  # Its handler is in one of the other callers.
 
 
 class FailureTracker:
@@ -39,7 +41,10 @@ class FailureTracker:
         # By the exception's id(). It passes through several steps if they are nested.
         self._by_error: dict[int, list[StepFailure]] = {}
         self._handled: deque[StepFailure] = deque()
-        self._undoing: set[Caller] = set()  # They have handled a parallel step's.
+        # How often each caller has handled the failures of parallel steps.
+        self._undos: Counter[Caller] = Counter()
+        # That count of its starter when a caller was started, unless it was 0.
+        self._undos_before: WeakKeyDictionary[Caller, int] = WeakKeyDictionary()
 
     def add(self, failure: StepFailure) -> None:
         with self._lock:
@@ -76,6 +81,8 @@ class FailureTracker:
         """Let work that a handler starts count as a part of that handler."""
         if handled := self.begin_step():
             self._by_caller[caller] = set(handled)
+        if count := self._undos[current_caller()]:
+            self._undos_before[caller] = count
 
     def begin_step(self) -> list[StepFailure]:
         """Note that the calling code begins a step. Return what it thereby handles."""
@@ -96,22 +103,38 @@ class FailureTracker:
                 for one in set(seen).difference(passing)
                 if one.step in self._unhandled
             ]
-            if any(_started_by(caller, one) for one in handled):
-                self._undoing.add(caller)
             for failure in handled:
+                if below := _started_by(caller, failure):
+                    failure.has_left_its_caller = True
+                    count = self._undos_before.get(below, 0) + 1
+                    self._undos[caller] = max(self._undos[caller], count)
                 if current and isinstance(failure.error, asyncio.CancelledError):
                     failure.handlers.add(clauses.clause_handling(current))
         return handled
 
     def siblings(self) -> list[StepFailure]:
-        """Return the unhandled failures of steps that ran beside a handled one."""
+        """Return the unhandled failures of steps that ran beside a handled one. Those
+        that were started after it was handled, such as an undo's, are no siblings."""
         with self._lock:
             return [
                 one
-                for by in self._undoing
+                for by, count in self._undos.items()
                 for one in self._unhandled_of(by)
-                if _started_by(by, one)
+                if (below := _started_by(by, one))
+                and self._undos_before.get(below, 0) < count
             ]
+
+    def siblings_of(self, failures: list[StepFailure]) -> list[StepFailure]:
+        """Return the siblings that were started together with any of these."""
+        batches = {batch for one in failures for batch in self._batches(one)}
+        return [one for one in self.siblings() if batches & self._batches(one)]
+
+    def _batches(self, failure: StepFailure) -> set[tuple[Caller, int]]:
+        return {
+            (above, self._undos_before.get(below, 0))
+            for below, above in pairwise(failure.callers)
+            if above in self._undos
+        }
 
     def _unhandled_of(self, caller: Caller) -> list[StepFailure]:
         failures = self._by_caller.get(caller, ())
