@@ -88,6 +88,11 @@ class Memory:
         joins = open_joins(self.fields.copy())
         return [self.key, *(join_key(self.stream, self.job_id, one) for one in joins)]
 
+    def failed_steps(self) -> list[str]:
+        """Return the steps whose failures earlier runs have stored."""
+        raised = (one for one in self.fields if one.startswith("raised:"))
+        return [one.removeprefix("raised:") for one in raised]
+
     def began(self, name: str) -> dict[str, Any] | None:
         text = self.fields.get(f"began:{name}")
         return json.loads(text) if text else None

@@ -75,8 +75,9 @@ class RunState:
                 memory = Memory(self.pool, self.delivery, self.job_id, self._asking)
                 check_not_expired(memory, self.delivery.last_reason)
                 attempts.forget_if_redriven(memory)
-                self.dropped_calls = cancelled.pool_calls(memory)
-                self.order.load(memory.fields)
+                failed_steps = memory.failed_steps()
+                self.dropped_calls = cancelled.pool_calls(memory, failed_steps)
+                self.order.load(memory.fields, failed_steps)
                 self.memory = memory
         return self.memory
 

@@ -138,7 +138,7 @@ class StoredSteps:
             self.state.order.wait_turn(name)
         else:
             if failed := self.state.dropped_calls.get(concurrency.pool_call_number()):
-                self.state.order.wait_for([failed])
+                self.state.order.wait_until_replayed([failed])
                 msg = f"an earlier run has cancelled the call with the step {name!r}"
                 raise CancelledError(msg)
             self._check_claim()

@@ -31,14 +31,12 @@ def note_pool_calls(memory: Memory, failed_step: str, numbers: Collection[int]) 
     memory.store(f"dropped:{failed_step}", json.dumps(sorted(numbers)))
 
 
-def pool_calls(memory: Memory) -> dict[int, str]:
-    """Return the dropped calls of all stored failures, each with the failed step."""
-    fields = memory.fields
-    steps = (one.removeprefix("raised:") for one in fields if one.startswith("raised:"))
+def pool_calls(memory: Memory, failed_steps: list[str]) -> dict[int, str]:
+    """Return the dropped calls of these stored failures, each with the failed step."""
     return {
         number: step
-        for step in steps
-        for number in json.loads(fields.get(f"dropped:{step}", "[]"))
+        for step in failed_steps
+        for number in json.loads(memory.fields.get(f"dropped:{step}", "[]"))
     }
 
 

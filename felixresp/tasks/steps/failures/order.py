@@ -66,9 +66,8 @@ class StepOrder:
 
     # --- replay
 
-    def load(self, fields: dict[str, str]) -> None:
-        raised = (one for one in fields if one.startswith("raised:"))
-        for failed in (one.removeprefix("raised:") for one in raised):
+    def load(self, fields: dict[str, str], failed_steps: list[str]) -> None:
+        for failed in failed_steps:
             if not (text := fields.get(f"order:{failed}")):
                 continue
             steps = [one for one in json.loads(text) if f"step:{one}" in fields]
@@ -83,7 +82,7 @@ class StepOrder:
     def wait_turn(self, step: str) -> None:
         """Wait until the step's stored outcome may be replayed."""
         if step in self._before_raise:
-            self.wait_for(self._before_raise[step])
+            self.wait_until_replayed(self._before_raise[step])
             if step in self._before_retrieval:
                 self._head_starts[step] = time.monotonic() + _HEAD_START_S
                 concurrency.before_retrieval(partial(self._retrieve, step))
@@ -99,9 +98,9 @@ class StepOrder:
     def _retrieve(self, step: str) -> None:
         """Let the pool get as far as it had, before the task can cancel its calls."""
         del self._head_starts[step]
-        self.wait_for(self._before_retrieval[step])
+        self.wait_until_replayed(self._before_retrieval[step])
 
-    def wait_for(self, steps: list[str]) -> None:
+    def wait_until_replayed(self, steps: list[str]) -> None:
         """Wait until these steps have been replayed, unless that would block them."""
         if not concurrency.is_in_event_loop():
             for pause_s in self._pauses(steps):
