@@ -64,3 +64,8 @@ class Health:
 
     def _clear(self, shard: int) -> None:
         del self.late[shard], self._probes[shard]
+
+    def close(self) -> None:
+        self._watched.clear()  # Or the next tick could start another probe.
+        for task in self._probes.values():
+            task.cancel()
