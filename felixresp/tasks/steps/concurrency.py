@@ -120,6 +120,19 @@ def before_retrieval(callback: Callable[[], None]) -> None:
         caller.before_retrieval.append(callback)
 
 
+def cancel_at_next_await() -> None:
+    """Deliver a caught cancellation again, unless a timeout's block takes it back."""
+    task = asyncio.current_task()
+    assert task is not None
+
+    def cancel() -> None:
+        if task.cancelling():
+            task.uncancel()
+            task.cancel()
+
+    task.get_loop().call_soon(cancel)
+
+
 def current_caller() -> Caller:
     loop = asyncio._get_running_loop()
     task = asyncio.current_task(loop) if loop else None

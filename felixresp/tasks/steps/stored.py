@@ -168,6 +168,8 @@ class StoredSteps:
         try:  # The task may cancel a step at any of its awaits.
             codec, record = await self.in_thread(find) if needs_server else find()
             self._note_order(name)
+            if not record or name in self.state.order.cancelled:
+                await self._wait_for_cancellation(name)
             if record:
                 await self.state.order.await_turn(name)
             else:
@@ -178,10 +180,12 @@ class StoredSteps:
             raise
         return self._outcome(name, codec, record)
 
-    async def _run_async(self, name: str, codec: Codec, call: Callable[[], Any]) -> str:
+    async def _wait_for_cancellation(self, name: str) -> None:
         memory = self.state.memory
         if memory and (pause_s := cancelled.pause_before(memory, name)):
             await asyncio.sleep(pause_s)
+
+    async def _run_async(self, name: str, codec: Codec, call: Callable[[], Any]) -> str:
         await self.in_thread(self._check_claim)
         while self._waits_to_give_back():
             await asyncio.sleep(_PAUSE_S)
@@ -236,6 +240,7 @@ class StoredSteps:
 
     def _outcome(self, name: str, codec: Codec, record: str) -> Any:
         """Return the stored result, or raise the stored failure."""
+        self.state.order.recorder.note_end(name)
         with self.state.using(despite_end=True):
             if not is_error(record):
                 return codec.decode_result(json.loads(record))
@@ -357,9 +362,10 @@ class StoredSteps:
             self.failures.tracker.started(caller)
 
     def _note_order(self, name: str) -> None:
+        is_parallel = concurrency.current_caller() is not self.main
         # A step within a step is not replayed.
-        if concurrency.current_caller() is not self.main and not is_in_step.get():
-            self.state.order.note_start(name)
+        if is_parallel and not is_in_step.get() and name not in self.state.order.placed:
+            self.state.order.recorder.note_start(name)
 
     def _note_failure(
         self,
@@ -372,7 +378,7 @@ class StoredSteps:
         if not (main := self.main) or self.state.end:
             return
         if self.state.memory:
-            self.state.order.note_failure(name)
+            self.state.order.recorder.note_end(name, error)
         callers = self._callers.up_to(main)
         concurrency.follow_asyncio_tasks()  # The task may run a loop of its own.
         self._failures().tracker.add(

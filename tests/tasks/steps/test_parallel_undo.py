@@ -1,6 +1,7 @@
 """An undo after parallel steps is the same in every run."""
 
 import asyncio
+import time
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from contextlib import suppress
 from threading import Event
@@ -9,6 +10,7 @@ import pytest
 
 from felixresp.tasks import current_job
 from felixresp.tasks.steps.failures import order
+from felixresp.tasks.steps.stored import StoredSteps
 from tests.tasks.steps.shop import Declined
 
 
@@ -106,6 +108,102 @@ def test_a_replayed_failure_cancels_no_finished_step(run, shop, flow):
     assert shop.effects == ["a", "b", "undo", ["a", "b"]]
 
 
+def pool_with_a_flag(shop):
+    has_failed = Event()
+
+    def ship():
+        current_job().step("slow", has_failed.wait, 30)
+        if not has_failed.is_set():
+            shop.do("ship")
+
+    with ThreadPoolExecutor(2) as pool:
+        pool.submit(ship)
+        with suppress(Declined):
+            pool.submit(shop.do, "charge").result()
+        has_failed.set()
+    shop.do("undo")
+
+
+async def tasks_in_a_race(shop):
+    has_failed = asyncio.Event()
+    steps = current_job().astep("slow", has_failed.wait), shop.ado("charge")
+    tasks = [asyncio.create_task(step) for step in steps]
+    with suppress(Declined):
+        (first, *_), _ = await asyncio.wait(tasks, return_when="FIRST_COMPLETED")
+        first.result()
+        await shop.ado("ship")
+    has_failed.set()
+    await asyncio.wait(tasks)
+    await shop.ado("undo")
+
+
+@pytest.mark.parametrize("flow", [pool_with_a_flag, tasks_in_a_race])
+def test_a_slower_step_does_not_overtake_the_failure(run, shop, flow, monkeypatch):
+    monkeypatch.setattr(order, "_RETRIEVE_S", 30)
+    monkeypatch.setattr(order, "_REACT_S", 1)
+    shop.failures["undo"] = 1
+
+    assert (run(flow), shop.effects) == (["retry", "done"], ["undo"])
+
+
+def test_a_step_that_is_cancelled_while_it_is_stored_stays_so(run, shop, monkeypatch):
+    is_stored, is_cancelled, store = Event(), Event(), StoredSteps._store
+
+    def store_slowly(*args):
+        record = store(*args)
+        is_stored.set()
+        is_cancelled.wait(30)
+        return record
+
+    async def book():
+        await shop.ado("book")
+        shop.effects.append("went on")
+
+    async def charge() -> None:
+        await asyncio.to_thread(is_stored.wait, 30)
+        raise Declined
+
+    async def flow(shop):
+        with suppress(ExceptionGroup):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(book())
+                group.create_task(current_job().astep("charge", charge))
+        is_cancelled.set()
+        await shop.ado("undo")
+
+    monkeypatch.setattr(StoredSteps, "_store", store_slowly)
+    shop.failures["undo"] = 1
+
+    assert (run(flow), shop.effects) == (["retry", "done"], ["book", "undo"])
+
+
+def test_a_step_that_had_ended_passes_the_cancellation_on(run, shop):
+    async def flow(shop):
+        has_failed, is_booked = asyncio.Event(), asyncio.Event()
+
+        async def book():
+            await current_job().astep("slow", has_failed.wait)
+            is_booked.set()
+            await asyncio.sleep(5)
+            await shop.ado("ship")
+
+        await current_job().astep("first", time.time)  # The next ones begin in order.
+        booking = asyncio.create_task(book())
+        with suppress(Declined):
+            await asyncio.create_task(shop.ado("charge"))
+        has_failed.set()
+        if current_job().attempt == 1:
+            await is_booked.wait()
+        booking.cancel()
+        await shop.ado("undo")
+        assert is_booked.is_set()
+        assert booking.cancelled()
+
+    shop.failures["undo"] = 1
+
+    assert (run(flow), shop.effects) == (["retry", "done"], ["undo"])
+
+
 def test_the_first_failure_stays_the_first(run, shop, monkeypatch):
     has_failed = Event()
 
@@ -122,7 +220,7 @@ def test_the_first_failure_stays_the_first(run, shop, monkeypatch):
             first.result()
         shop.do("undo")
 
-    monkeypatch.setattr(order, "_HEAD_START_S", 30)
+    monkeypatch.setattr(order, "_RETRIEVE_S", 30)
     shop.failures["undo"] = 1
 
     assert (run(flow), shop.effects) == (["retry", "done"], ["undo"])

@@ -63,7 +63,7 @@ class FailureHandling:
         parallel = (one for one in handled if one.has_left_its_caller)
         if steps := {one.step for one in parallel if _is_storable(one.error)}:
             with self._state.using() as memory:
-                self._state.order.store(memory, steps)
+                self._state.order.recorder.store(memory, steps)
 
     def _store_siblings(self) -> None:
         for failure in self.new_siblings():

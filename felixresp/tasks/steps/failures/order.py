@@ -1,6 +1,7 @@
 """Replay a parallel step's failure at its place among the steps beside it.
 
-Raised at once, it would cancel finished branches, and the undo would miss them.
+Raised too early, it would cancel finished branches, and the undo would miss them.
+Raised too late, it would let the other branches go further than they did.
 """
 
 from __future__ import annotations
@@ -10,115 +11,174 @@ import json
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from functools import partial
+from itertools import count
+from math import inf
+from weakref import WeakSet
 
 from felixresp.client.step_format import is_error
 from felixresp.tasks.steps import concurrency
 from felixresp.tasks.steps.memory import Memory
 
 _PATIENCE_S = 5  # If no step is replayed for so long, the code has changed.
-_HEAD_START_S = 0.2  # For a thread to retrieve the first failure before the next comes.
+# The task's head start on the steps that ended after a failure.
+_RETRIEVE_S = 0.2  # For a thread to retrieve the failure.
+_REACT_S = 0.05  # For it to act on the failure, once it has that.
+_REACT_TURNS = 10  # For an event loop to do both.
 
 
-class StepOrder:
-    def __init__(self, waiting: Callable[[], AbstractContextManager[None]]) -> None:
-        self._waiting = waiting  # Pauses the job's timeout.
+@dataclass(slots=True)
+class _Span:
+    """When a step ran, by a counter of the run's events."""
+
+    start: int
+    is_first: bool  # Of its asyncio task or call in a pool.
+    end: float = inf
+    is_cancelled: bool = False
+
+
+class OrderRecorder:
+    def __init__(self) -> None:
         self._lock = threading.Lock()
-        # Whether each has failed, in the order of their failures or else their starts.
-        self._unstored: dict[str, bool] = {}
-        self._stored: set[str] = set()
-        # By failed step: what to replay before it is raised, or retrieved.
-        self._before_raise: dict[str, list[str]] = {}
-        self._before_retrieval: dict[str, list[str]] = {}
-        self._replayed: set[str] = set()
-        self._head_starts: dict[str, float] = {}  # When each ends.
-        self._has_given_up = False
-
-    # --- recording
+        self._events = count()
+        self._unstored: dict[str, _Span] = {}
+        self._callers: WeakSet[concurrency.Caller] = WeakSet()
 
     def note_start(self, step: str) -> None:
-        if step not in self._stored:
-            with self._lock:
-                self._unstored[step] = False
-
-    def note_failure(self, step: str) -> None:
+        caller = concurrency.current_caller()
         with self._lock:
-            if step in self._unstored:
-                del self._unstored[step]
-                self._unstored[step] = True
+            is_first = caller not in self._callers
+            self._callers.add(caller)
+            self._unstored[step] = _Span(next(self._events), is_first)
+
+    def note_end(self, step: str, error: BaseException | None = None) -> None:
+        if span := self._unstored.get(step):
+            with self._lock:
+                span.end = next(self._events)
+                span.is_cancelled = isinstance(error, asyncio.CancelledError)
 
     def store(self, memory: Memory, handled: Collection[str]) -> None:
         """Store the order around the first of these failures."""
         with self._lock:
-            first = next((one for one in self._unstored if one in handled), None)
-            if first is None:
+            spans = self._unstored
+            if not (failures := spans.keys() & handled):
                 return
+            failed = min(failures, key=lambda step: spans[step].end)
+            failed_at = spans.pop(failed).end
+            order: dict[str, list[str]] = {}
+            for step, span in spans.items():
+                order.setdefault(_place(span, failed_at), []).append(step)
+                if span.is_cancelled:
+                    order.setdefault("cancelled", []).append(step)
             # A running step may fail long after this handler has ended.
-            steps = [
-                one
-                for one, has_failed in self._unstored.items()
-                if has_failed or f"step:{one}" in memory.fields
-            ]
-            for step in steps:
-                del self._unstored[step]
-        memory.store(f"order:{first}", json.dumps(steps))
+            self._unstored = {one: spans[one] for one in spans if spans[one].end == inf}
+        memory.store(f"order:{failed}", json.dumps(order))
 
-    # --- replay
+
+def _place(span: _Span, failed_at: float) -> str:
+    if span.end < failed_at:
+        return "ended"
+    if span.start < failed_at:
+        return "running"
+    return "queued" if span.is_first else "later"
+
+
+class StepOrder:
+    def __init__(self, waiting: Callable[[], AbstractContextManager[None]]) -> None:
+        self.recorder = OrderRecorder()  # For the steps that have no place yet.
+        self.placed: set[str] = set()
+        self.cancelled: set[str] = set()  # Stored, but the task never got the result.
+        self._waiting = waiting  # Pauses the job's timeout.
+        self._after: dict[str, list[str]] = {}  # By step: what to replay before it.
+        # By failed step: what must have begun before it is raised, or retrieved.
+        self._running: dict[str, list[str]] = {}
+        self._queued: dict[str, list[str]] = {}
+        self._begun: set[str] = set()
+        self._replayed: set[str] = set()
+        self._head_starts: dict[str, float] = {}  # When each ends.
+        self._has_given_up = False
 
     def load(self, fields: dict[str, str], failed_steps: list[str]) -> None:
         for failed in failed_steps:
-            if not (text := fields.get(f"order:{failed}")):
-                continue
-            steps = [one for one in json.loads(text) if f"step:{one}" in fields]
-            self._stored.update(steps)
-            at = steps.index(failed)
-            self._before_raise[failed] = steps[:at]
-            self._before_retrieval[failed] = steps[at + 1 :]
-            for later in steps[at + 1 :]:
-                if is_error(fields[f"step:{later}"]):
-                    self._before_raise.setdefault(later, [failed])
+            if text := fields.get(f"order:{failed}"):
+                self._add(failed, json.loads(text), fields)
+
+    def _add(
+        self, failed: str, order: dict[str, list[str]], fields: dict[str, str]
+    ) -> None:
+        def stored(place: str) -> list[str]:
+            steps = (one for one in order.get(place, ()) if one not in self.cancelled)
+            return [one for one in steps if f"step:{one}" in fields]
+
+        for step in stored("cancelled"):
+            if not is_error(fields[f"step:{step}"]):
+                self.cancelled.add(step)
+        ended, running, queued = stored("ended"), stored("running"), stored("queued")
+        followers = running + queued + stored("later")
+        self.placed.update([failed], ended, followers)
+        self._running[failed], self._queued[failed] = running, queued
+        self._after.setdefault(failed, []).extend(ended)
+        for step in followers:
+            self._after.setdefault(step, []).append(failed)
 
     def wait_turn(self, step: str) -> None:
         """Wait until the step's stored outcome may be replayed."""
-        if step in self._before_raise:
-            self.wait_until_replayed(self._before_raise[step])
-            if step in self._before_retrieval:
-                self._head_starts[step] = time.monotonic() + _HEAD_START_S
-                concurrency.before_retrieval(partial(self._retrieve, step))
+        self._begun.add(step)
+        if step in self._after:
+            _sleep(self._until_turn(step))
+        if step in self._queued:
+            self._head_starts[step] = time.monotonic() + _RETRIEVE_S
+            concurrency.before_retrieval(partial(self._retrieve, step))
         self._replayed.add(step)
 
     async def await_turn(self, step: str) -> None:
-        if step in self._before_raise:
-            with suppress(asyncio.CancelledError):  # The step had failed before that.
-                for pause_s in self._pauses(self._before_raise[step]):
+        self._begun.add(step)
+        if step in self._after:
+            try:
+                for pause_s in self._until_turn(step):
                     await asyncio.sleep(pause_s)
+                for _ in range(_REACT_TURNS):
+                    await asyncio.sleep(0)
+            except asyncio.CancelledError:  # The step had ended before that.
+                concurrency.cancel_at_next_await()
         self._replayed.add(step)
 
     def _retrieve(self, step: str) -> None:
         """Let the pool get as far as it had, before the task can cancel its calls."""
-        del self._head_starts[step]
-        self.wait_until_replayed(self._before_retrieval[step])
+        self._head_starts[step] = time.monotonic() + _REACT_S
+        _sleep(self._until(self._has_begun, self._queued[step]))
 
     def wait_until_replayed(self, steps: list[str]) -> None:
-        """Wait until these steps have been replayed, unless that would block them."""
-        if not concurrency.is_in_event_loop():
-            for pause_s in self._pauses(steps):
-                time.sleep(pause_s)
+        _sleep(self._until(self._is_past, steps))
 
-    def _pauses(self, steps: list[str]) -> Iterator[float]:
-        """Yield times to sleep until these steps have been replayed."""
+    def _until_turn(self, step: str) -> Iterator[float]:
+        yield from self._until(self._is_past, self._after[step])
+        yield from self._until(self._has_begun, self._running.get(step, []))
+
+    def _until(self, holds: Callable[[str], bool], steps: list[str]) -> Iterator[float]:
+        """Yield times to sleep until the condition holds for all these steps."""
         with self._waiting():
             for step in steps:
-                count, since = len(self._replayed), time.monotonic()
-                while not (self._has_given_up or self._is_past(step)):
-                    if count < len(self._replayed):
-                        count, since = len(self._replayed), time.monotonic()
+                replayed, since = len(self._replayed), time.monotonic()
+                while not (self._has_given_up or holds(step)):
+                    if replayed < len(self._replayed):
+                        replayed, since = len(self._replayed), time.monotonic()
                     idle_s = time.monotonic() - since
                     if idle_s > _PATIENCE_S:
                         self._has_given_up = True
                     yield 0.001 + idle_s / 10
 
+    def _has_begun(self, step: str) -> bool:
+        return step in self._begun
+
     def _is_past(self, step: str) -> bool:
         is_replayed = step in self._replayed
         return is_replayed and time.monotonic() > self._head_starts.get(step, 0)
+
+
+def _sleep(pauses: Iterator[float]) -> None:
+    if not concurrency.is_in_event_loop():  # That would block the awaited steps.
+        for pause_s in pauses:
+            time.sleep(pause_s)
