@@ -22,6 +22,7 @@ RESULT_KEY = re.compile(HASH_TAG.pattern.encode() + b".*:result:")
 _STATUS = re.compile(r'\{\s*"status":\s*"(\w+)"')
 # Seven days. The odd millisecond marks a stream as a queue of felixresp.celery.
 CELERY_FOLLOW_MAX_MS = 7 * 86_400_000 + 1
+CELERY_IN_FLIGHT_MAX = 2**31 - 1
 
 
 def job_id_at(now_ms: int) -> str:

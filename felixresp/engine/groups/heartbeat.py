@@ -5,16 +5,37 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from felixresp.engine.groups.cancelling import cancel_of
-from felixresp.engine.groups.consumers.handouts import CANCEL, KILL
+from felixresp.engine.groups.consumers.handouts import CANCEL, KILL, Member
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import extend
+from felixresp.engine.groups.xclaim import ClaimOptions, claim
 from felixresp.engine.ids import EntryID
 
 _REPLIES = {CANCEL: -1, KILL: -2}
+_EXPIRED = b"lapse", b"disconnect", b"restart"
 _FRESH_SHARE = 0.7  # Of its time. A claim with more left is not worth an fsync.
 
 
-def heartbeat(group: Group, ids: Sequence[EntryID], ms: int, now_ms: int) -> list[int]:
+def take_back(
+    group: Group, member: Member, ids: Sequence[EntryID], now_ms: int, client_id: int
+) -> None:
+    """Restore the member's expired claims on entries that nobody has taken since: it
+    was only cut off, and still runs them. Raises NotResident."""
+    if expired := [id_ for id_ in ids if _has_expired_for(group, member, id_)]:
+        options = ClaimOptions(0, now_ms, force=True, just_id=True)
+        claim(group, member, expired, options, now_ms, client_id)
+
+
+def _has_expired_for(group: Group, member: Member, id_: EntryID) -> bool:
+    history = group.histories.get(id_)
+    if not history or id_ not in group.pending or group.is_claimed(id_):
+        return False
+    return history[-1].consumer == member.consumer.name and history[-1].how in _EXPIRED
+
+
+def heartbeat(
+    group: Group, ids: Sequence[EntryID], ms: int, now_ms: int, *, cancellable: bool
+) -> list[int]:
     """Return the ms left of each of these held claims, or the code of its cancel.
 
     If one needs renewing, all are renewed: so they keep sharing one commit.
@@ -25,8 +46,9 @@ def heartbeat(group: Group, ids: Sequence[EntryID], ms: int, now_ms: int) -> lis
             extend(group, id_, ms, now_ms)
     replies = []
     for id_ in ids:
-        claim, cancel = group.pending[id_], cancel_of(group, id_)
-        if claim.consumer is not None:  # A busy worker does not poll after a restart.
-            claim.consumer.is_cancellable = True
-        replies.append(_REPLIES[cancel.how] if cancel else claim.deadline_ms - now_ms)
+        held, cancel = group.pending[id_], cancel_of(group, id_)
+        # A busy worker does not poll after a restart.
+        if cancellable and held.consumer is not None:
+            held.consumer.is_cancellable = True
+        replies.append(_REPLIES[cancel.how] if cancel else held.deadline_ms - now_ms)
     return replies

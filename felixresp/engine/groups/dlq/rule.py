@@ -9,33 +9,47 @@ from __future__ import annotations
 from typing import Final
 
 from felixresp.config import Settings
-from felixresp.job_format import GROUP
+from felixresp.job_format import CELERY_FOLLOW_MAX_MS, CELERY_IN_FLIGHT_MAX, GROUP
 
 RULE: Final = "dead-letters-full"
 BLOCK: Final = "block"
 KEEP: Final = "keep"
 DISCARD_OLD: Final = "discard-old"
 
-# By the group's name: settings that felixresp.tasks and its broker for taskiq store.
-_TASK_QUEUES: Final = {
-    GROUP.encode(): {
-        "key-field": "key",
-        "priority-field": "priority",
-        "max-attempts": "0",
-    },
-    b"taskiq": {"claims-follow": "connection"},
-}
+_WORKERS: Final = GROUP.encode()
+# A group's name, settings that the library stores for it, and its rule.
+_TASK_QUEUES: Final = (
+    (
+        _WORKERS,
+        {"key-field": "key", "priority-field": "priority", "max-attempts": "0"},
+        KEEP,
+    ),
+    (b"taskiq", {"claims-follow": "connection"}, KEEP),
+    # Celery's, twice: an application may override either setting.
+    (_WORKERS, {"follow-max-ms": str(CELERY_FOLLOW_MAX_MS)}, DISCARD_OLD),
+    (
+        _WORKERS,
+        {
+            "claims-follow": "connection",
+            "priority-field": "priority",
+            "max-in-flight": str(CELERY_IN_FLIGHT_MAX),
+        },
+        DISCARD_OLD,
+    ),
+)
 
 
 def with_default_rule(
     name: bytes, own: dict[str, str], server: Settings
 ) -> dict[str, str]:
-    """The group's own settings, with ``keep`` for a task queue that has neither a rule
-    nor a limit. A deploy takes a limit back by storing the server's."""
-    marks = _TASK_QUEUES.get(name)
-    if marks is None or RULE in own or server.group_dead_letters_full != BLOCK:
-        return own
-    if any(own.get(setting) != value for setting, value in marks.items()):
+    """The group's own settings, with the default for a task queue that has neither a
+    rule nor a limit. A deploy takes a limit back by storing the server's."""
+    if RULE in own or server.group_dead_letters_full != BLOCK:
         return own
     limit = str(server.group_max_dead_letters)
-    return {**own, RULE: KEEP} if own.get("max-dead-letters", limit) == limit else own
+    if own.get("max-dead-letters", limit) != limit:
+        return own
+    for group, marks, rule in _TASK_QUEUES:
+        if name == group and marks.items() <= own.items():
+            return {**own, RULE: rule}
+    return own

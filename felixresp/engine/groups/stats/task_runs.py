@@ -73,7 +73,7 @@ def note_done(group: Group, ids: list[EntryID]) -> None:
     now_ms = stats.now()
     for id_ in ids if limits is None else limits.unexpired(ids):
         task = _task_of(group, id_)
-        if task is not None:
+        if task is not None and not _has_failed(group, id_):
             hour = stats.hour(task, now_ms)
             hour.counts[DONE + now_ms // MINUTE_MS % 60] += 1
             task.done_ms = now_ms
@@ -112,6 +112,15 @@ def note_dead(group: Group, ids: Sequence[EntryID], now_ms: int) -> None:
         if task is not None:
             stats.hour(task, now_ms).dead += 1
     stats.trim()
+
+
+def _has_failed(group: Group, id_: EntryID) -> bool:
+    """Whether the job awaits a retry. To ack it then is to give up, or to retry it as
+    a new entry, as Celery does."""
+    history = group.histories.get(id_)
+    if not history or history[-1].how != b"fail":
+        return False
+    return id_ in group.pending and not group.is_claimed(id_)
 
 
 def _fail(group: Group, task: Task, summary: bytes, now_ms: int) -> None:
