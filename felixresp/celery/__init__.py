@@ -15,7 +15,8 @@ except ModuleNotFoundError as error:
     msg = f"felixresp.celery needs {error.name}: {install_hint('celery')}"
     raise ModuleNotFoundError(msg, name=error.name) from None
 
-from felixresp.celery.worker import configure, prepare_worker
+from felixresp.celery.defaults import configure
+from felixresp.celery.worker import prepare_worker
 
 __all__ = ["configure"]
 

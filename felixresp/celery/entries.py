@@ -25,6 +25,15 @@ class Claim(NamedTuple):
     consumer: str
 
 
+class Entry(NamedTuple):
+    """As a read returns it."""
+
+    claim: Claim
+    words: list[bytes]
+    deliveries: int  # The earlier ones, except those that were given back.
+    is_redelivered: bool
+
+
 def words_of(message: Message, priority: int) -> list[str | bytes | int]:
     """The entry's fields and values. Workers need only ``message``."""
     headers = message["headers"]
@@ -40,14 +49,14 @@ def words_of(message: Message, priority: int) -> list[str | bytes | int]:
     return [word for pair in fields.items() if pair[1] for word in pair]
 
 
-def message_of(words: list[bytes], claim: Claim, deliveries: int) -> Message:
+def message_of(entry: Entry) -> Message:
     """Raises LookupError, TypeError, AttributeError or ValueError if there is none."""
-    fields = dict(zip(words[::2], words[1::2], strict=True))
+    fields = dict(zip(entry.words[::2], entry.words[1::2], strict=True))
     message: Message = loads(fields[b"message"])
     properties = message["properties"]
     properties.pop(RESEND_ID, None)  # Publishing it anew is no resend.
-    properties["delivery_tag"] = claim
-    properties["delivery_info"]["redelivered"] = deliveries > 0
+    properties["delivery_tag"] = entry.claim
+    properties["delivery_info"]["redelivered"] = entry.is_redelivered
     if fields.get(b"run_after") == b"0":  # XJOB RUN has ended its wait.
         message["headers"]["eta"] = None
     return message

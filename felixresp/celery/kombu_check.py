@@ -12,6 +12,7 @@ TESTED = "5.6", "5.7"  # As in setup.cfg.
 _METHODS = {  # With their named parameters.
     "_brpop_read": "",
     "_brpop_start": "timeout",
+    "_connparams": "asynchronous",
     "_get": "queue",
     "_has_queue": "queue",
     "_new_queue": "queue auto_delete",

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+from concurrent.futures import CancelledError
 from contextlib import suppress
 from functools import partial
+from importlib import import_module
 from typing import Any
 from weakref import WeakSet
 
@@ -39,13 +41,29 @@ def is_shutting_down(channel: object) -> bool:
     return any(getattr(c.task_consumer, "channel", None) is channel for c in _consumers)
 
 
+def abort_of(pool: Any) -> type[BaseException] | None:
+    """If tasks wait inside the pool: the exception that quietly ends one there."""
+    if pool.is_green:
+        greenlet_exit: type[BaseException] = import_module("greenlet").GreenletExit
+        return greenlet_exit
+    return CancelledError if isinstance(pool, thread.TaskPool) else None
+
+
+def free_slot(pool: Any) -> None:
+    """For a task that does not start. Not at once: that recurses into the next."""
+    for consumer in _consumers:
+        if consumer.pool is pool and consumer.hub and pool.uses_semaphore:
+            consumer.hub.call_soon(consumer.controller.semaphore.release)
+
+
 def _keep_running_tasks(pool: Any) -> None:
     """At a shutdown or a reconnect, the pool forgets tasks that it has sent to its
     processes. They would run without an ack, and delay the exit by 30 seconds."""
     flush, inner = pool.flush, pool._pool
 
     def flush_unsent() -> None:
-        sent = {number: job for number, job in inner._cache.items() if job._write_to}
+        jobs = dict(inner._cache)
+        sent = {number: job for number, job in jobs.items() if job._write_to}
         for job in sent.values():  # A process would wait for the rest of a large one.
             if (writer := job._writer()) in inner._active_writers:
                 inner._flush_writer(job._write_to, writer)
@@ -53,6 +71,10 @@ def _keep_running_tasks(pool: Any) -> None:
         for number, job in sent.items():
             if job._write_to._is_alive() and not job.ready():
                 inner._cache[number] = job
+        for number, job in jobs.items():
+            if not (job.ready() or (number in sent and number in inner._cache)):
+                with suppress(AttributeError):  # Not every job is a task.
+                    job._accept_callback.__self__.on_dropped()
 
     pool.flush = flush_unsent
 

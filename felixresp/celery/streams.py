@@ -15,23 +15,31 @@ from hiredis import pack_command
 from kombu.transport.redis import PRIORITY_STEPS, Channel
 from redis import ConnectionPool, OutOfMemoryError, RedisError, ResponseError
 
-from felixresp.celery.entries import Claim
-from felixresp.job_format import CELERY_FOLLOW_MAX_MS, GROUP, side_key
+from felixresp.celery.entries import Claim, Entry
+from felixresp.celery.heartbeat_process import heartbeat_command
+from felixresp.job_format import (
+    CELERY_FOLLOW_MAX_MS,
+    CELERY_IN_FLIGHT_MAX,
+    GROUP,
+    side_key,
+)
+from felixresp.worker.client import is_transient
 
 Command = tuple[str | bytes | int, ...]
 
 _SETTINGS = {
     "mode": "lease",
     "priority-field": "priority",
-    # AMQP's rule. It needs no heartbeat, so a task may hold the GIL.
+    # For consumers without heartbeats, such as workers of 0.4.0.
     "claims-follow": "connection",
     "follow-max-ms": CELERY_FOLLOW_MAX_MS,
     "disconnect-grace-ms": 5000,
-    "visibility-timeout-ms": 5000,  # What is left of a claim after a restart.
+    "visibility-timeout-ms": 5000,  # Without a heartbeat, after a restart.
     "learn-visibility": "no",
     "max-attempts": 5,
-    "max-in-flight": 2**31 - 1,  # The workers' prefetch is the limit.
+    "max-in-flight": CELERY_IN_FLIGHT_MAX,  # The workers' prefetch is the limit.
 }
+_TASK_SETTINGS = {"durable-claims": "yes"}  # Not for queues of replies.
 _NEVER_IDLE_MS = 10**12  # CLAIM is there only for the delivery counts.
 _PAGE = 1000
 _MISSING = "NOGROUP", "no such key", "UNBLOCKED", "The XGROUP subcommand requires"
@@ -49,11 +57,19 @@ class Streams:
         self._connect = partial(pool.connection_class, **pool.connection_kwargs)
         self._connection: Any = self._connect()
         self._prefix = prefix
-        self._settings = settings
+        self._settings = {name.replace("_", "-"): v for name, v in settings.items()}
         self._lock = threading.RLock()
         self._unsettled: deque[Command] = deque()  # At most one for each claim.
         self._consumer = consumer_name()
         self.expiry_ms: dict[str, int | None] = {}  # By declared queue.
+        self.is_closed = False
+
+    def own_setting(self, name: str) -> int:
+        """The value that this program stores for its queues."""
+        try:
+            return int(str(self._settings[name]))
+        except (KeyError, ValueError):
+            return int(str(_SETTINGS[name]))
 
     def _call(self, *words: str | bytes | int) -> Any:
         return self._exchange(words)[0]
@@ -124,13 +140,13 @@ class Streams:
     def _checked_settings(self, key: str) -> dict[str, object]:
         """Try them on a stream that nobody sees, since a transaction undoes nothing."""
         if not self._settings:
-            return {}
-        settings = {name.replace("_", "-"): v for name, v in self._settings.items()}
+            return {**_TASK_SETTINGS}
+        settings = _TASK_SETTINGS | self._settings
         trial = side_key(key, "defaults")
         try:
             self._transaction([*_group(trial, settings), ("DEL", trial)])
         except ResponseError as error:
-            if is_full(error):
+            if is_full(error) or is_transient(error):
                 raise
             msg = f"the server refuses group_settings in the transport options: {error}"
             raise ValueError(msg) from None
@@ -158,34 +174,80 @@ class Streams:
         streams = *(self._prefix + queue for queue in queues), *">" * len(queues)
         return *start, "COUNT", count, "MAXCOUNT", count, *options, "STREAMS", *streams
 
-    def claims(self, reply: Any, consumer: str) -> list[tuple[Claim, list[bytes], int]]:
-        """Each entry of a read, with its fields and its earlier deliveries."""
+    def entries(self, reply: Any, consumer: str) -> list[Entry]:
         found = []
         for key, entries in reply.items() if isinstance(reply, dict) else reply or ():
             queue = key.decode().removeprefix(self._prefix)
-            for entry_id, words, _, deliveries in entries:
-                found += [
-                    (Claim(queue, entry_id.decode(), consumer), words, deliveries)
-                ]
+            for entry_id, words, idle_ms, deliveries in entries:
+                claim = Claim(queue, entry_id.decode(), consumer)
+                # Both are 0 only for a new entry.
+                found += [Entry(claim, words, deliveries, bool(idle_ms or deliveries))]
         return found
 
-    def claim_one(self, queue: str) -> list[tuple[Claim, list[bytes], int]]:
+    def claim_one(self, queue: str) -> list[Entry]:
         with self._lock:
             reply = self._ask(queue, *self.read_command([queue], self._consumer, 1))
-            return self.claims(reply, self._consumer)
+            return self.entries(reply, self._consumer)
 
-    def ack(self, claim: Claim) -> None:
-        """By ID alone: the work is done even if the claim was lost."""
-        self.settle(("XACK", self._prefix + claim.queue, GROUP, claim.entry_id))
+    def heartbeat(self, queue: str, consumer: str, timeout_s: float, *ids: str) -> bool:
+        """Return whether the consumer holds these entries."""
+        command = heartbeat_command(self._prefix + queue, consumer, timeout_s, *ids)
+        return all(self._call(*command))
 
-    def nack(self, claim: Claim, mode: str, reason: str | bytes = "") -> None:
+    def max_attempts(self, queue: str) -> int:
+        get = "XGROUP", "CONFIG", "GET", self._prefix + queue, GROUP, "max-attempts"
+        return int(_map(self._call(*get))[b"max-attempts"])
+
+    def job(self, claim: Claim) -> dict[bytes, Any]:
+        get = "XJOB", "GET", self._prefix + claim.queue, GROUP, claim.entry_id
+        return _map(self._call(*get) or {})
+
+    def set_attempts(self, claim: Claim, attempts: int) -> None:
+        self._call(*self._claim_command(claim, 0), "RETRYCOUNT", attempts)
+
+    def set_reason(self, claim: Claim, reason: bytes, *, attempts: int) -> None:
+        """Only a nack stores one, so the entry is nacked and claimed again."""
+        nack = *self.nack_command(claim, "SILENT", reason), "RETRYCOUNT", attempts
+        again = *self._claim_command(claim, _NEVER_IDLE_MS), "FORCE"
+        self._transaction([nack, again])
+
+    def _claim_command(self, claim: Claim, min_idle_ms: int) -> Command:
+        start = "XCLAIM", self._prefix + claim.queue, GROUP, claim.consumer
+        return *start, min_idle_ms, claim.entry_id, "JUSTID"
+
+    def ack_commands(self, claim: Claim, failure: str | bytes = "") -> list[Command]:
+        """By ID alone: the work is done even if the claim was lost. A nack before it
+        counts a failure that Celery has dealt with, as by a retry."""
+        ack = "XACK", self._prefix + claim.queue, GROUP, claim.entry_id
+        if not failure:
+            return [ack]
+        return [(*self.nack_command(claim, "FAIL", failure), "RETRYCOUNT", 0), ack]
+
+    def nack_command(self, claim: Claim, mode: str, reason: str | bytes) -> Command:
         start = "XNACK", self._prefix + claim.queue, GROUP, mode
         ids = "IDS", 1, claim.entry_id, "CONSUMER", claim.consumer
-        self.settle((*start, *ids, *(("REASON", reason) if reason else ())))
+        return *start, *ids, *(("REASON", reason) if reason else ())
+
+    def send(self, queue: str, *commands: Command) -> None:
+        """Atomically. Does nothing if the queue does not exist."""
+        if len(commands) == 1:
+            self._ask(queue, *commands[0])
+            return
+        try:
+            self._transaction(list(commands))
+        except ResponseError as error:
+            if not is_missing(error):
+                raise
+
+    def ack(self, claim: Claim) -> None:
+        self.settle(*self.ack_commands(claim))
+
+    def nack(self, claim: Claim, mode: str, reason: str | bytes = "") -> None:
+        self.settle(self.nack_command(claim, mode, reason))
 
     def settle(self, *commands: Command) -> None:
         """Send these, after any that failed earlier. A lost one would leave its task
-        claimed for as long as the worker stays connected."""
+        claimed for as long as the consumer stays connected."""
         with self._lock:
             self._unsettled += commands
             while self._unsettled:
@@ -212,7 +274,8 @@ class Streams:
                     break
         return count
 
-    def disconnect(self) -> None:
+    def close(self) -> None:
+        self.is_closed = True
         self._connection.disconnect()
 
 
@@ -226,7 +289,7 @@ def is_missing(error: ResponseError) -> bool:
     return str(error).startswith(_MISSING)
 
 
-def is_full(error: ResponseError) -> bool:
+def is_full(error: RedisError) -> bool:
     return isinstance(error, OutOfMemoryError) or "MISCONF" in str(error)
 
 

@@ -15,9 +15,19 @@ from typing import Any
 
 from kombu.transport import redis, virtual
 from kombu.transport.base import to_rabbitmq_queue_arguments
-from redis import ResponseError
+from kombu.utils.url import parse_url
+from redis import Connection, ResponseError, SSLConnection
 
-from felixresp.celery.entries import RESEND_ID, Claim, Message, message_of, words_of
+from felixresp.celery import connections
+from felixresp.celery.deliveries import Deliveries
+from felixresp.celery.entries import (
+    RESEND_ID,
+    Claim,
+    Entry,
+    Message,
+    message_of,
+    words_of,
+)
 from felixresp.celery.pools import is_shutting_down
 from felixresp.celery.streams import Streams, consumer_name, is_full, is_missing
 
@@ -33,9 +43,10 @@ class QoS(virtual.QoS):
     """Settles claims in the server."""
 
     def ack(self, delivery_tag: Claim | str) -> None:
+        failure = getattr(self._delivered.get(delivery_tag), "failure", "")
         super().ack(delivery_tag)
         if isinstance(delivery_tag, Claim):  # A fanout message has none.
-            self.channel.streams.ack(delivery_tag)
+            self.channel.ack_claim(delivery_tag, failure)
 
     def reject(self, delivery_tag: Claim | str, requeue: bool = False) -> None:
         failure = getattr(self._delivered.get(delivery_tag), "failure", "")
@@ -44,9 +55,9 @@ class QoS(virtual.QoS):
             return
         if requeue:  # Without a failure it is no attempt: rpc:// does so at each look.
             mode = "FAIL" if failure else "SILENT"
-            self.channel.streams.nack(delivery_tag, mode, failure)
+            self.channel.nack_claim(delivery_tag, mode, failure)
         else:
-            self.channel.streams.nack(delivery_tag, "FATAL", failure or _REJECTED)
+            self.channel.nack_claim(delivery_tag, "FATAL", failure or _REJECTED)
 
     def restore_unacked(self) -> list[Any]:
         """What cannot be given back now returns once the connection has closed."""
@@ -60,10 +71,15 @@ class QoS(virtual.QoS):
 
 class Channel(redis.Channel):
     QoS = QoS
+    connection_class = connections.Connection
+    connection_class_ssl = connections.SSLConnection
+    deliveries: Deliveries | None = None  # Only a worker's channel has them.
     group_settings: Mapping[str, object] = {}
+    heartbeat_timeout: float = 30
     from_transport_options = (
         *(o for o in redis.Channel.from_transport_options if o not in _LIST_OPTIONS),
         "group_settings",
+        "heartbeat_timeout",
     )
     # kombu writes several of these keys in one transaction: with shards, in one slot.
     keyprefix_queue = "_kombu.binding.{felixresp}.%s"
@@ -79,11 +95,37 @@ class Channel(redis.Channel):
         if not isinstance(self.group_settings, Mapping):
             msg = 'group_settings must be a dict, such as {"rate": "100 1000"}'
             raise TypeError(msg)
+        timeout = self.heartbeat_timeout
+        if not (isinstance(timeout, int | float) and 0.1 <= timeout <= 43_200):
+            msg = "heartbeat_timeout must be a number of seconds, from 0.1 to 43200"
+            raise ValueError(msg)
         self.streams = Streams(self.pool, self.global_keyprefix, self.group_settings)
         self._no_ack: dict[str, bool] = {}  # By queue.
         self._poll_socket = None
         self._consumer = ""
-        self.delivered_at = 0.0
+        self._polled_at = self.delivered_at = 0.0
+
+    def servers(self) -> list[dict[str, Any]]:
+        """Arguments for redis-py's pool: for this server, then for the other URLs."""
+        here = self._connparams()
+        is_tls = issubclass(here["connection_class"], SSLConnection)
+        if "host" in here:
+            here["connection_class"] = SSLConnection if is_tls else Connection
+        others = [
+            here | _address_of(url)
+            for url in self.connection.client.alt
+            if url.startswith("felixresp")
+        ]
+        return [here, *(other for other in others if other != here)]
+
+    def ack_claim(self, claim: Claim, failure: str | bytes = "") -> None:
+        if self.deliveries:
+            self.deliveries.ack(claim, failure)
+        else:
+            self.streams.ack(claim)
+
+    def nack_claim(self, claim: Claim, mode: str, reason: str | bytes = "") -> None:
+        (self.deliveries or self.streams).nack(claim, mode, reason)
 
     def prepare_queue_arguments(self, arguments: Any, **kwargs: Any) -> Any:
         return to_rabbitmq_queue_arguments(arguments, **kwargs)
@@ -142,12 +184,14 @@ class Channel(redis.Channel):
         connection = self.client.connection
         if connection._sock is not self._poll_socket:
             self._poll_socket, self._consumer = connection._sock, consumer_name()
+        if self.deliveries:
+            self.deliveries.announce(queues, self._consumer)
         count = min(self.qos.can_consume_max_estimate() or 1, _POLL_COUNT_MAX)
         if "can_consume" in vars(self.qos):  # worker_disable_prefetch has replaced it.
             count = 1
         block = "BLOCK", int((timeout or self.brpop_timeout or 1) * 1000)
         command = self.streams.read_command(queues, self._consumer, count, *block)
-        self._in_poll = connection
+        self._in_poll, self._polled_at = connection, time.monotonic()
         # A health check could reconnect, under the old name and unseen by the poller.
         connection.send_command(*command, check_health=False)
         # Not earlier: a task may take the GIL first, and kombu drops an overdue read.
@@ -164,54 +208,56 @@ class Channel(redis.Channel):
             reply = None
         finally:
             self._in_poll = None
-        if not (claims := self.streams.claims(reply, self._consumer)):
+        entries = self.streams.entries(reply, self._consumer)
+        if self.deliveries:
+            entries = self.deliveries.receive(entries, self._polled_at)
+        if not entries:
             raise Empty
         self.delivered_at = time.monotonic()
-        self._queue_cycle.rotate(claims[0][0].queue)
+        self._queue_cycle.rotate(entries[0].claim.queue)
         try:
-            while claims:
-                self._hand_over(*claims.pop(0))
+            while entries:
+                self._hand_over(entries.pop(0))
         finally:  # A callback may raise.
-            for claim, _words, _deliveries in claims:
-                self.streams.nack(claim, "SILENT")
+            for entry in entries:
+                self.nack_claim(entry.claim, "SILENT")
         return True
 
-    def _hand_over(self, claim: Claim, words: list[bytes], deliveries: int) -> None:
+    def _hand_over(self, entry: Entry) -> None:
+        claim = entry.claim
         is_ending = self._closing or is_shutting_down(self)
         if is_ending or claim.queue not in self.active_queues:
-            self.streams.nack(claim, "SILENT")
-        elif message := self._message(claim, words, deliveries):
+            self.nack_claim(claim, "SILENT")
+        elif message := self._message(entry):
             if self._no_ack[claim.queue]:
-                self.streams.ack(claim)
+                self.ack_claim(claim)
             self.connection._deliver(message, claim.queue)
 
-    def _message(
-        self, claim: Claim, words: list[bytes], deliveries: int
-    ) -> Message | None:
+    def _message(self, entry: Entry) -> Message | None:
         """An entry that is none becomes a dead letter, and stops no worker."""
         try:
-            message = message_of(words, claim, deliveries)
+            message = message_of(entry)
             self.Message(message, channel=self)
         except (LookupError, TypeError, AttributeError, ValueError) as error:
-            self.streams.nack(claim, "FATAL", f"not a message of Celery: {error!r}")
+            self.nack_claim(entry.claim, "FATAL", f"not a message of Celery: {error!r}")
             return None
         return message
 
     def _get(self, queue: str) -> Message:
-        while claims := self.streams.claim_one(queue):
-            if message := self._message(*claims[0]):
+        while entries := self.streams.claim_one(queue):
+            if message := self._message(entries[0]):
                 return message
         raise Empty
 
     def basic_get(self, queue: str, no_ack: bool = False, **kwargs: Any) -> Any:
         message = super().basic_get(queue, no_ack, **kwargs)
         if message and no_ack:
-            self.streams.ack(message.delivery_tag)
+            self.ack_claim(message.delivery_tag)
         return message
 
     def _restore(self, message: Any, **_: Any) -> None:
         if isinstance(message.delivery_tag, Claim):
-            self.streams.nack(message.delivery_tag, "SILENT")
+            self.nack_claim(message.delivery_tag, "SILENT")
 
     def _size(self, queue: str) -> int:
         return self.streams.waiting(queue)
@@ -226,7 +272,17 @@ class Channel(redis.Channel):
         try:
             super().close()
         finally:
-            self.streams.disconnect()  # kombu gives tasks back after it disconnects.
+            self.streams.close()  # kombu gives tasks back after it disconnects.
+
+
+def _address_of(url: str) -> dict[str, Any]:
+    parts = parse_url(url)
+    return {
+        "host": parts["hostname"] or "localhost",
+        "port": parts["port"] or redis.DEFAULT_PORT,
+        "username": parts["userid"],
+        "password": parts["password"],
+    }
 
 
 class Transport(redis.Transport):

@@ -137,12 +137,14 @@ class TestOneWorker:
         until(lambda: shop.app.AsyncResult(result.id).result == "released")
 
     def test_a_task_that_kills_its_process_is_dead_after_its_attempts(self, shop):
-        result = shop.send("crash", "crash")
+        errback = shop.app.tasks["note"].si("errback")
+        result = shop.send("crash", "crash", link_error=errback)
 
         (letter,) = until(shop.dead_letters)
 
         assert "WorkerLostError" in letter["reason"].splitlines()[0]
-        assert (shop.starts("crash"), result.state) == (2, "PENDING")
+        assert (shop.starts("crash"), result.state) == (2, "FAILURE")
+        until(lambda: shop.starts("errback") == 1)
 
     def test_a_time_limit_and_an_unknown_task_make_dead_letters_at_once(self, shop):
         shop.send("hold", "for-ever", time_limit=0.2)

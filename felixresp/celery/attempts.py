@@ -1,0 +1,74 @@
+"""Count a redelivered task's attempts by its starts. The server counts deliveries.
+
+A task that kills its worker would otherwise use up the attempts of all that the worker
+has prefetched. So the worker refunds the attempt on receipt, and charges it at the
+start. The last one is only noted, as the entry's reason: if the worker dies in it, the
+task is delivered once more, for Celery to fail it.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from redis import ResponseError
+
+from felixresp.celery.entries import Claim
+from felixresp.celery.streams import Streams
+
+_BEGUN = b"The last attempt has begun"
+_GIVEN_BACK = b"The worker gave the task back"
+_PROCESS_DIED = b"WorkerLostError"
+
+
+class Attempt:
+    def __init__(self, number: int, limit: int) -> None:
+        self.number = number
+        self._limit = limit
+        self._reason = b""  # Of the last nack.
+        self._is_refunded = False
+        self._is_noted = False
+
+    @property
+    def is_last(self) -> bool:
+        return 0 < self._limit <= self.number
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether a worker has died in the last attempt."""
+        return self.is_last and self._reason == _BEGUN
+
+    @property
+    def needs_isolation(self) -> bool:
+        """Whether it is the last, after whole workers have died in earlier ones."""
+        first = 2 if self._reason else 1  # A redriven task begins with attempt 2.
+        is_explained = self._reason.startswith(_PROCESS_DIED)
+        return self.is_last and self.number > first and not is_explained
+
+    @property
+    def needs_refund(self) -> bool:
+        """A first delivery goes without, since each would cost two more commits."""
+        return self.is_last or self.number > 1
+
+    def refund(self, streams: Streams, claim: Claim) -> None:
+        with suppress(ResponseError):  # As from an ACL. Then deliveries count.
+            self._limit = streams.max_attempts(claim.queue)  # Operators can change it.
+            if job := streams.job(claim):
+                self.number, self._reason = job[b"attempts"], job[b"reason"]
+                streams.set_attempts(claim, max(self.number - 1, 0))
+                self._is_refunded = True
+
+    def charge(self, streams: Streams, claim: Claim) -> None:
+        if self._is_refunded and self.is_last:
+            self._is_noted = True
+            streams.set_reason(claim, _BEGUN, attempts=self.number - 1)
+        elif self._is_refunded:
+            streams.set_attempts(claim, self.number)
+
+    def nack_options(self, mode: str) -> tuple[str | bytes | int, ...]:
+        """What a nack needs to leave the right count."""
+        if not self._is_refunded:
+            return ()
+        if mode != "SILENT":
+            return "RETRYCOUNT", self.number
+        reason = ("REASON", _GIVEN_BACK) if self._is_noted else ()
+        return "RETRYCOUNT", max(self.number - 1, 0), *reason

@@ -1,0 +1,64 @@
+"""configure(): other defaults for Celery's settings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from celery import Celery
+
+_ON_ANY_BROKER = {"task_acks_late": True}
+# Other brokers do not limit redeliveries, so tasks would loop there.
+_ON_FELIXRESP = {
+    "task_reject_on_worker_lost": True,
+    # 5.7 splits it in two, which fall back to it. Setting those would override an
+    # application or a task that still uses this name.
+    "task_acks_on_failure_or_timeout": False,
+}
+
+
+def configure(app: Celery) -> None:
+    """Acknowledge a task after it has run, run it again if its process dies, and keep
+    it as a dead letter if it fails. What the application sets itself has precedence.
+    With another broker's URL, only the first of these applies.
+
+    Raises RuntimeError if the application's tasks have read their settings already.
+    """
+    if app.finalized:
+        msg = "call felixresp.celery.configure(app) right after app = Celery(...)"
+        raise RuntimeError(msg)
+    app.on_after_configure.connect(_add_defaults)
+    if app.configured:
+        _add_defaults(app)
+
+
+def _add_defaults(sender: Celery, **_: object) -> None:
+    """Just before Celery's own: app.add_defaults() would override a config module."""
+    defaults = _Defaults(sender.conf)
+    sender.conf.maps.insert(-1, defaults)
+    sender.conf.defaults.insert(-1, defaults)
+
+
+class _Defaults(Mapping[str, bool]):
+    """Looks at the URL when a setting is read, since it may be set last."""
+
+    def __init__(self, conf: Any) -> None:
+        self._conf = conf
+
+    def __getitem__(self, name: str) -> bool:
+        if name in _ON_FELIXRESP and not self._has_other_broker():
+            return _ON_FELIXRESP[name]
+        return _ON_ANY_BROKER[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return (name for name in (*_ON_ANY_BROKER, *_ON_FELIXRESP) if name in self)
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def _has_other_broker(self) -> bool:
+        broker = self._conf.broker_transport or self._conf.broker_read_url
+        if not broker:
+            return False
+        first = broker[0] if isinstance(broker, list | tuple) else broker
+        return not str(first).lower().startswith("felixresp")

@@ -1,0 +1,181 @@
+"""The tasks that a worker holds, from their delivery to their ack or nack.
+
+They outlast the channel that delivered them: at a reconnect the worker keeps those
+that have started, and gives the others back.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from redis import RedisError, ResponseError
+
+from felixresp.celery.attempts import Attempt
+from felixresp.celery.entries import Claim, Entry
+from felixresp.celery.heartbeat import Heartbeat
+from felixresp.celery.streams import Command, Streams, is_full
+from felixresp.worker.client import is_transient
+
+_FRESH_S = 3.0  # No claim is lost this soon: see disconnect-grace-ms.
+
+
+@dataclass(slots=True)
+class Delivery:
+    tag: Claim  # The message's.
+    claim: Claim  # A newer one, if the task was redelivered to this worker.
+    attempt: Attempt
+    polled_at: float
+    is_submitted: bool = False  # To the pool.
+    is_started: bool = False
+    is_settled: bool = False
+
+
+class Deliveries:
+    _streams: Streams  # Of the latest channel.
+    _timeout_s: float
+
+    def __init__(self) -> None:
+        self._held: dict[tuple[str, str], Delivery] = {}  # By queue and entry ID.
+        self._lock = threading.RLock()  # Never held during a request.
+        self._heartbeat = Heartbeat()
+        self._has_failed = False  # A request has, since the last poll's reply.
+        self._announced: dict[str, str] = {}  # The consumer's name, by queue.
+
+    def attach(self, channel: Any) -> None:
+        self._streams, self._has_failed = channel.streams, False
+        self._timeout_s = channel.heartbeat_timeout
+        self._heartbeat.key_prefix = channel.global_keyprefix
+        hold_max_s = self._streams.own_setting("follow-max-ms") / 1000
+        self._heartbeat.configure(channel.servers(), self._timeout_s, hold_max_s)
+        channel.deliveries = self
+        channel.qos.restore_at_shutdown = False
+
+    def announce(self, queues: list[str], consumer: str) -> None:
+        """Before a poll, so that a worker which freezes in it keeps nothing."""
+        for queue in queues:
+            if self._announced.get(queue) != consumer:
+                with suppress(ResponseError):
+                    self._streams.heartbeat(queue, consumer, self._timeout_s)
+                self._announced[queue] = consumer
+
+    def receive(self, entries: list[Entry], polled_at: float) -> list[Entry]:
+        """Return those that the worker does not hold already."""
+        self._has_failed = False
+        with self._lock:
+            new = [entry for entry in entries if not self._adopt(entry.claim)]
+            self._heartbeat.hold(*(entry.claim for entry in entries))
+            deliveries = [self._add(entry, polled_at) for entry in new]
+        for delivery in deliveries:
+            if delivery.attempt.needs_refund and self._is_claimed(delivery):
+                delivery.attempt.refund(self._streams, delivery.claim)
+        return new
+
+    def _adopt(self, claim: Claim) -> bool:
+        delivery = self._held.get(claim[:2])
+        if delivery is not None:
+            self._heartbeat.release(delivery.claim)
+            delivery.claim = claim
+        return delivery is not None
+
+    def _add(self, entry: Entry, polled_at: float) -> Delivery:
+        claim, limit = entry.claim, self._streams.own_setting("max-attempts")
+        attempt = Attempt(entry.deliveries + 1, limit)
+        self._held[claim[:2]] = delivery = Delivery(claim, claim, attempt, polled_at)
+        return delivery
+
+    def find(self, tag: Claim) -> Delivery | None:
+        delivery = self._held.get(tag[:2])
+        return delivery if delivery is not None and delivery.tag is tag else None
+
+    @property
+    def any_submitted(self) -> bool:
+        return any(one.is_submitted for one in list(self._held.values()))
+
+    def start(self, delivery: Delivery) -> bool:
+        """Return False if another worker may have the task by now."""
+        if delivery.is_settled or not self._is_claimed(delivery):
+            return False
+        with self._lock:
+            delivery.is_started = not delivery.is_settled
+        if delivery.is_started and self._is_connected:
+            with suppress(RedisError):  # Then this attempt is free.
+                delivery.attempt.charge(self._streams, delivery.claim)
+        return delivery.is_started
+
+    @property
+    def _is_connected(self) -> bool:
+        return not (self._has_failed or self._streams.is_closed)
+
+    def _is_claimed(self, delivery: Delivery) -> bool:
+        """The worker may have been frozen or cut off since the delivery."""
+        if time.monotonic() < delivery.polled_at + min(_FRESH_S, self._timeout_s):
+            return True
+        if not self._is_connected:
+            return False
+        queue, entry_id, consumer = delivery.claim
+        try:
+            return self._streams.heartbeat(queue, consumer, self._timeout_s, entry_id)
+        except RedisError as error:
+            self._has_failed = is_transient(error) and not is_full(error)
+            return not self._has_failed
+
+    def ack(self, tag: Claim, failure: str | bytes = "") -> None:
+        delivery = self._remove(tag)
+        claim = delivery.claim if delivery else tag
+        self._settle(claim, *self._streams.ack_commands(claim, failure))
+
+    def nack(self, tag: Claim, mode: str, reason: str | bytes = "") -> None:
+        self._nack(self._remove(tag), tag, mode, reason)
+
+    def _nack(
+        self, delivery: Delivery | None, tag: Claim, mode: str, reason: str | bytes = ""
+    ) -> None:
+        claim = delivery.claim if delivery else tag
+        options = delivery.attempt.nack_options(mode) if delivery else ()
+        command = self._streams.nack_command(claim, mode, reason)
+        self._settle(claim, (*command, *options))
+
+    def _remove(self, tag: Claim) -> Delivery | None:
+        with self._lock:
+            if delivery := self.find(tag):
+                delivery.is_settled = True
+                del self._held[tag[:2]]
+            return delivery
+
+    def _settle(self, claim: Claim, *commands: Command) -> None:
+        """Only the last command is needed, so only that is retried."""
+        is_sent = False
+        try:
+            if self._is_connected:
+                self._streams.send(claim.queue, *commands)
+                is_sent = True
+        except RedisError as error:
+            if not (is_transient(error) or is_full(error)):
+                raise
+            self._has_failed = not is_full(error)
+        finally:
+            if not is_sent:
+                self._heartbeat.settle(claim, commands[-1])
+            with self._lock:
+                again = self._held.get(claim[:2])
+                if again is None or again.claim != claim:
+                    self._heartbeat.release(claim)
+
+    def give_back_unstarted(self) -> None:
+        with self._lock:
+            unstarted = [one for one in self._held.values() if not one.is_started]
+            for delivery in unstarted:
+                self._remove(delivery.tag)
+        for delivery in unstarted:
+            self._nack(delivery, delivery.tag, "SILENT")
+
+    def close(self) -> None:
+        try:
+            for delivery in list(self._held.values()):
+                self.nack(delivery.tag, "SILENT")
+        finally:
+            self._heartbeat.stop()

@@ -1,0 +1,143 @@
+"""Start the heartbeat process, tell it of claims, and replace it if it dies."""
+
+from __future__ import annotations
+
+import logging
+import os
+import pickle
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from typing import Any
+
+from felixresp.celery import heartbeat_process
+from felixresp.celery.entries import Claim
+from felixresp.celery.heartbeat_process import FLUSH_S, RETRY_S, Command, Sender
+
+_log = logging.getLogger("felixresp.celery")
+
+
+class Heartbeat:
+    def __init__(self) -> None:
+        self.key_prefix = ""
+        self._lock = threading.RLock()
+        self._settings: tuple[object, ...] = ()
+        self._held: set[Claim] = set()
+        self._process: subprocess.Popen[bytes] | None = None
+        self._pipe = -1
+        self._fallback: Sender | None = None  # In this process.
+        self._stopped = threading.Event()
+
+    def configure(
+        self, servers: list[dict[str, Any]], timeout_s: float, hold_max_s: float
+    ) -> None:
+        """The first call starts the process. ``servers`` are arguments of redis-py's
+        ConnectionPool, in the order in which to try them."""
+        with self._lock:
+            is_first = not self._settings
+            self._settings = "configure", servers, timeout_s, hold_max_s
+            if not is_first:
+                self._send(self._settings)
+                return
+            self._start()
+        name = "felixresp-heartbeat"
+        threading.Thread(target=self._supervise, name=name, daemon=True).start()
+
+    def hold(self, *claims: Claim) -> None:
+        with self._lock:
+            self._held.update(claims)
+            self._send(*(self._call("hold", claim) for claim in claims))
+
+    def release(self, claim: Claim) -> None:
+        with self._lock:
+            self._held.discard(claim)
+            self._send(self._call("release", claim))
+
+    def settle(self, claim: Claim, command: Command) -> None:
+        """Retry this ack or nack until a server takes it."""
+        with self._lock:
+            self._send((*self._call("settle", claim), command))
+
+    def stop(self) -> None:
+        with self._lock:
+            self._stopped.set()
+            process, self._process = self._process, None
+            if process is not None:
+                self._write(pickle.dumps(None))
+            self._close_pipe()
+        if self._fallback is not None:
+            self._fallback.flush()
+        if process is not None:
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(FLUSH_S + 1)
+            process.kill()
+            process.wait()
+
+    def _call(self, method: str, claim: Claim) -> tuple[object, ...]:
+        return method, self.key_prefix + claim.queue, claim.consumer, claim.entry_id
+
+    def _send(self, *calls: tuple[object, ...]) -> None:
+        if self._fallback is None:
+            self._write(b"".join(map(pickle.dumps, calls)))
+        else:
+            for call in calls:
+                self._fallback.run(call)
+
+    def _write(self, data: bytes) -> None:
+        with suppress(OSError):  # It has died, and its successor is told anew.
+            while data:
+                data = data[os.write(self._pipe, data) :]
+
+    def _close_pipe(self) -> None:
+        if self._pipe >= 0:
+            os.close(self._pipe)
+            self._pipe = -1
+
+    def _start(self) -> None:
+        self._close_pipe()
+        reader, self._pipe = os.pipe()
+        try:
+            pickle.dumps(self._settings)  # A credential provider may not allow it.
+            self._process = _spawn(reader)
+        except (OSError, TypeError, AttributeError, pickle.PickleError) as error:
+            self._use_threads(repr(error))
+        finally:
+            os.close(reader)
+        self._send_state()
+
+    def _send_state(self) -> None:
+        self._send(self._settings)
+        self.hold(*self._held)
+
+    def _supervise(self) -> None:
+        while not self._stopped.wait(RETRY_S):
+            with self._lock:
+                status = self._process.poll() if self._process else None
+                if status is None:
+                    continue
+                if status <= 0:  # A signal.
+                    self._start()
+                else:
+                    self._use_threads(f"exit status {status}")
+                    self._send_state()
+
+    def _use_threads(self, cause: str) -> None:
+        self._process, self._fallback = None, Sender(os.getpid())
+        _log.warning(
+            "the heartbeat process cannot run (%s), so threads send the heartbeats: if"
+            " tasks block this process, raise the transport option heartbeat_timeout",
+            cause,
+        )
+
+
+def _spawn(stdin: int) -> subprocess.Popen[bytes]:
+    if getattr(sys, "frozen", False):  # It would start the application again.
+        msg = "a frozen application has no interpreter"
+        raise OSError(msg)
+    return subprocess.Popen(
+        [sys.executable, "-P", heartbeat_process.__file__],
+        stdin=stdin,
+        stdout=subprocess.DEVNULL,
+        env=os.environ | {"PYTHONPATH": os.pathsep.join(map(str, sys.path))},
+    )

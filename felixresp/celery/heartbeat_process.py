@@ -1,0 +1,206 @@
+"""The program that sends a worker's heartbeats, and retries its failed acks and nacks.
+
+It is a process, so that a task may hold the GIL or block gevent. heartbeat.py starts
+it, and writes pickled calls of Sender's methods to its standard input. It imports
+nothing of this package, and so not Celery.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import signal
+import sys
+import threading
+import time
+from collections import deque
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Any
+
+import redis
+
+from felixresp.job_format import GROUP
+from felixresp.worker.client import is_transient
+
+Command = tuple[str | bytes | int, ...]
+
+FLUSH_S = 10  # How long acks are retried after the worker has ended.
+RETRY_S = 0.25
+_INTERVAL_S = 1.0
+_LINGER_S = 10  # A connection without claims stays open for the next ones.
+_SETTLE_MAX = 100  # Between two heartbeats.
+_NO_ENTRY = f"{2**63}-0"
+# A silent primary must be left well within the 15 s that its successor waits.
+_TIMEOUTS: dict[str, Any] = {"socket_timeout": 5, "socket_connect_timeout": 2}
+
+
+def heartbeat_command(
+    key: str, consumer: str, timeout_s: float, *entry_ids: str
+) -> Command:
+    """Without IDs it only tells the server that the consumer sends heartbeats."""
+    ids = entry_ids or (_NO_ENTRY,)
+    start = "XEXTEND", key, GROUP, int(timeout_s * 1000)
+    return *start, "IDS", len(ids), *ids, "CONSUMER", consumer, "HEARTBEAT"
+
+
+class Sender:
+    """Each queue has a thread, so that a shard that is away delays no other."""
+
+    def __init__(self, worker_pid: int) -> None:
+        self._worker_stat = Path(f"/proc/{worker_pid}/stat")
+        self._lock = threading.Lock()
+        self._queues: dict[tuple[str, str], _Queue] = {}
+        self._servers: list[dict[str, Any]] = []
+        self._timeout_s = self._hold_max_s = 0.0
+        self._has_ended = False
+
+    def serve(self, calls: IO[bytes]) -> None:
+        with calls, suppress(EOFError, pickle.UnpicklingError):  # The worker has died.
+            while call := pickle.load(calls):
+                self.run(call)
+        self.flush()
+
+    def run(self, call: tuple[Any, ...]) -> None:
+        method, *args = call
+        with self._lock:
+            getattr(self, method)(*args)
+
+    def configure(
+        self, servers: list[dict[str, Any]], timeout_s: float, hold_max_s: float
+    ) -> None:
+        self._servers = servers
+        self._timeout_s, self._hold_max_s = timeout_s, hold_max_s
+
+    def hold(self, key: str, consumer: str, entry_id: str) -> None:
+        self._queue(key, consumer).held_since[entry_id] = time.monotonic()
+
+    def release(self, key: str, consumer: str, entry_id: str) -> None:
+        if queue := self._queues.get((key, consumer)):
+            queue.held_since.pop(entry_id, None)
+
+    def settle(self, key: str, consumer: str, entry_id: str, command: Command) -> None:
+        queue = self._queue(key, consumer)
+        queue.unsettled.append((entry_id, command))
+        queue.wakeup.set()
+
+    def flush(self) -> None:
+        deadline = time.monotonic() + FLUSH_S
+        for queue in list(self._queues.values()):
+            while queue.unsettled and time.monotonic() < deadline:
+                time.sleep(0.01)
+        self._has_ended = True
+
+    def _queue(self, key: str, consumer: str) -> _Queue:
+        queue = self._queues.get((key, consumer))
+        if queue is None:
+            queue = self._queues[key, consumer] = _Queue(key, consumer, self._servers)
+            threading.Thread(target=self._keep, args=(queue,), daemon=True).start()
+        return queue
+
+    def _keep(self, queue: _Queue) -> None:
+        pause_s = interval_s = min(_INTERVAL_S, self._timeout_s / 4)
+        used_at = time.monotonic()
+        while not self._has_ended:
+            queue.wakeup.wait(pause_s)
+            queue.wakeup.clear()
+            now = time.monotonic()
+            with self._lock:
+                oldest = now - self._hold_max_s
+                ids = [id_ for id_, at in queue.held_since.items() if at > oldest]
+                ids += [id_ for id_, _ in queue.unsettled]
+                if ids:
+                    used_at = now
+                elif now > used_at + _LINGER_S:
+                    del self._queues[queue.key, queue.consumer]
+                    break
+            if ids and not self._is_worker_frozen():
+                pause_s = interval_s if queue.send(ids, self._timeout_s) else RETRY_S
+        queue.disconnect()
+
+    def _is_worker_frozen(self) -> bool:
+        """As by SIGSTOP. A frozen container or machine stops us too."""
+        try:
+            state = self._worker_stat.read_bytes().rpartition(b")")[2].split()[0]
+        except (OSError, IndexError):
+            return False
+        return state == b"T"
+
+
+class _Queue:
+    """One consumer's claims in one stream, and the connection that keeps them."""
+
+    def __init__(self, key: str, consumer: str, servers: list[dict[str, Any]]) -> None:
+        self.key = key
+        self.consumer = consumer
+        self.held_since: dict[str, float] = {}  # By entry ID.
+        self.unsettled: deque[tuple[str, Command]] = deque()
+        self.wakeup = threading.Event()
+        self._servers = deque(servers)
+        self._connection: Any = None
+
+    def send(self, ids: list[str], timeout_s: float) -> bool:
+        """Return False if the server is unavailable."""
+        try:
+            self._heartbeat(ids, timeout_s)
+            for _ in range(min(len(self.unsettled), _SETTLE_MAX)):
+                reply = self._call(self.unsettled[0][1])
+                if isinstance(reply, Exception) and is_transient(reply):
+                    return False
+                self.unsettled.popleft()
+        except (redis.RedisError, OSError):
+            self.disconnect()
+            self._servers.rotate(-1)
+            return False
+        if self.unsettled:
+            self.wakeup.set()
+        return True
+
+    def _heartbeat(self, ids: list[str], timeout_s: float) -> None:
+        reply = self._call(heartbeat_command(self.key, self.consumer, timeout_s, *ids))
+        if isinstance(reply, Exception):
+            # As from an ACL or a server of 0.4.0. After a read that finds nothing, the
+            # claims follow this connection.
+            read = "XREADGROUP", "GROUP", GROUP, self.consumer
+            self._call((*read, "STREAMS", self.key, _NO_ENTRY))
+
+    def _call(self, command: Command) -> Any:
+        """An error reply is returned, unless another server may do better."""
+        if self._connection is None:
+            pool = redis.ConnectionPool(**self._servers[0] | _TIMEOUTS)
+            self._connection = pool.make_connection()
+        self._connection.send_command(*command, check_health=False)
+        try:
+            return self._connection.read_response()
+        except redis.ResponseError as error:
+            if is_transient(error) and len(self._servers) > 1:
+                raise
+            return error
+
+    def disconnect(self) -> None:
+        if self._connection is not None:
+            self._connection.disconnect()
+            self._connection = None
+
+
+def main() -> None:
+    # They may go to the whole process group, and a draining worker needs heartbeats.
+    for name in ("SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2"):
+        if hasattr(signal, name):
+            signal.signal(getattr(signal, name), signal.SIG_IGN)
+    worker_pid = os.getppid()
+    sender = Sender(worker_pid)
+
+    def end_with_worker() -> None:
+        """A process that it has forked may keep the pipe open."""
+        while os.getppid() == worker_pid:
+            time.sleep(RETRY_S)
+        sender.flush()
+        os._exit(0)
+
+    threading.Thread(target=end_with_worker, daemon=True).start()
+    sender.serve(sys.stdin.buffer)
+
+
+if __name__ == "__main__":
+    main()

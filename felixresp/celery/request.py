@@ -1,0 +1,156 @@
+"""Celery's Request: start a task only with its claim, and tell both the server and
+Celery how it ended."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import cache
+from typing import Any
+
+from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
+from celery.exceptions import Ignore, Reject, Retry, TimeLimitExceeded, WorkerLostError
+from celery.signals import task_failure
+from celery.worker import request, state
+
+from felixresp.celery.deliveries import Delivery
+from felixresp.celery.entries import Claim
+from felixresp.celery.pools import abort_of, free_slot, is_shutting_down
+from felixresp.worker.failures import Failure, reason_of
+
+
+@cache
+def request_class(base: Any) -> Any:
+    """A task may have a Request of its own, whose methods run inside these."""
+    if issubclass(base, _Request):
+        return base
+    return type("Request", (_Request, base), {})
+
+
+class _Request(request.Request):
+    delivery: Delivery | None = None
+    _abort: type[BaseException] | None = None
+    _timed_out = False
+    _is_requeued = False
+
+    def __init__(self, message: Any, *args: Any, **kwargs: Any) -> None:
+        super().__init__(message, *args, **kwargs)
+        self._deliveries = getattr(message.channel, "deliveries", None)
+        if self._deliveries and isinstance(message.delivery_tag, Claim):
+            self.delivery = self._deliveries.find(message.delivery_tag)
+
+    def __init_subclass__(cls) -> None:
+        """Celery's own subclass replaces these two, and does not call super()."""
+        if "on_success" not in vars(cls):
+            return
+        on_success, execute_using_pool = cls.on_success, cls.execute_using_pool
+
+        def on_end(self: _Request, outcome: Any, **kwargs: Any) -> Any:
+            # Threads and greenlets pass a task's BaseException, such as SystemExit.
+            if isinstance(outcome, ExceptionInfo):
+                return self.on_failure(outcome)
+            return on_success(self, outcome, **kwargs)
+
+        def execute(self: _Request, pool: Any, **kwargs: Any) -> Any:
+            self._abort = abort_of(pool)
+            if self._abort or self._start():
+                return execute_using_pool(self, pool, **kwargs)
+            free_slot(pool)
+            return None
+
+        cls.on_success, cls.execute_using_pool = on_end, execute
+
+    def on_accepted(self, *args: Any, **kwargs: Any) -> Any:
+        if self._abort and not self._start():
+            raise self._abort
+        return super().on_accepted(*args, **kwargs)
+
+    def _start(self) -> bool:
+        """Return False, and give the task back, if it must not start."""
+        if self.delivery is None or self._deliveries is None:
+            return True
+        is_wanted = not is_shutting_down(self.message.channel)
+        if is_wanted and self._deliveries.start(self.delivery):
+            return True
+        state.task_ready(self)
+        self.reject(requeue=True)
+        return False
+
+    def on_dropped(self) -> None:
+        """The pool will report no end of this task."""
+        if self.delivery is not None:
+            self.delivery.is_started = False
+
+    def on_timeout(self, soft: bool, timeout: float) -> Any:
+        if not soft:
+            self._explain(TimeLimitExceeded(timeout), "")
+        return self._settling(super().on_timeout, soft, timeout)
+
+    def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
+        error = exc_info.exception
+        if isinstance(error, ExceptionWithTraceback):
+            error = error.exc
+        if isinstance(error, Ignore) or (isinstance(error, Reject) and error.requeue):
+            return self._settling(super().on_failure, exc_info, *args, **kwargs)
+        cause = error.exc if isinstance(error, Retry) else None
+        self._explain(error if cause is None else cause, exc_info.traceback)
+        outcome = self._settling(super().on_failure, exc_info, *args, **kwargs)
+        if self._is_requeued and self.delivery and self.delivery.attempt.is_last:
+            self._report_failure(error, exc_info)
+        return outcome
+
+    def fail_as_lost(self) -> None:
+        """For a task whose last attempt has ended with its worker."""
+        msg = "The worker died or froze in the task's last attempt"
+        try:
+            raise WorkerLostError(msg)
+        except WorkerLostError:
+            self.on_failure(ExceptionInfo())
+        self.reject()
+
+    def _report_failure(self, error: BaseException, exc_info: Any) -> None:
+        """Celery expects a redelivery, but the server makes it a dead letter."""
+        if not isinstance(error, Exception):  # The caller's get() raises it.
+            error = WorkerLostError(repr(error))
+        task, context, traceback = self.task, self._context, exc_info.traceback
+        task.backend.mark_as_failure(
+            self.id, error, request=context, store_result=self.store_errors
+        )
+        call = {"task_id": self.id, "args": self.args, "kwargs": self.kwargs}
+        task.request_stack.push(context)
+        try:
+            task_failure.send(
+                task, **call, exception=error, traceback=traceback, einfo=exc_info
+            )
+        finally:
+            task.request_stack.pop()
+        self.send_event("task-failed", exception=repr(error), traceback=traceback)
+
+    def _settling(self, handler: Any, /, *args: Any, **kwargs: Any) -> Any:
+        """Celery tells the backend first. If that fails, the task would keep its
+        claim and its slot for as long as the worker lives."""
+        try:
+            return handler(*args, **kwargs)
+        except Exception:
+            self.reject()
+            raise
+
+    def _explain(self, error: BaseException, traceback: str) -> None:
+        """Leave the failure on the message, for its ack or nack."""
+        self._timed_out |= isinstance(error, TimeLimitExceeded)
+        self.message.failure = reason_of(Failure(error).summary, traceback or "")
+
+    def cancel(self, pool: Any, *args: Any, **kwargs: Any) -> None:
+        if pool.is_green:  # It would report the killed task as a success.
+            self.acknowledged = True
+        try:
+            with suppress(NotImplementedError):  # threads and solo: the task goes on.
+                super().cancel(pool, *args, **kwargs)
+        finally:  # Telling the backend may fail.
+            if self not in state.active_requests:
+                self.on_dropped()
+
+    def reject(self, requeue: bool = False) -> Any:
+        # Celery would run it again, though it has told the backend that it failed.
+        requeue = requeue and not self._timed_out
+        self._is_requeued = requeue and not self.acknowledged
+        return super().reject(requeue=requeue)
