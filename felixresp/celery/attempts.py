@@ -18,6 +18,7 @@ from felixresp.celery.streams import Streams
 _BEGUN = b"The last attempt has begun"
 _GIVEN_BACK = b"The worker gave the task back"
 _PROCESS_DIED = b"WorkerLostError"
+_CONCURRENCY = {2: 100, 1: 10, 0: 1}  # By the attempts that are left after this one.
 
 
 class Attempt:
@@ -38,11 +39,16 @@ class Attempt:
         return self.is_last and self._reason == _BEGUN
 
     @property
-    def needs_isolation(self) -> bool:
-        """Whether it is the last, after whole workers have died in earlier ones."""
-        first = 2 if self._reason else 1  # A redriven task begins with attempt 2.
-        is_explained = self._reason.startswith(_PROCESS_DIED)
-        return self.is_last and self.number > first and not is_explained
+    def concurrency_max(self) -> int | None:
+        """How many attempts like this may run together, if whole workers have died in
+        the earlier ones."""
+        # One death is routine, and a redriven task begins with attempt 2.
+        unlimited = 1 if self.is_last and not self._reason else 2
+        if not self._limit or self.number <= unlimited:
+            return None
+        if self._reason.startswith(_PROCESS_DIED):
+            return None
+        return _CONCURRENCY.get(max(self._limit - self.number, 0))
 
     @property
     def needs_refund(self) -> bool:

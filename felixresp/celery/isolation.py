@@ -1,13 +1,13 @@
-"""Run a task's last attempt alone, if workers have died in its earlier ones.
+"""Keep tasks apart whose workers have died again and again.
 
-Nobody knows which of the running tasks killed those. Together they would all become
-dead letters.
+Nobody knows which of the running tasks killed those, and together they would all become
+dead letters. So fewer run together in each attempt, and the last one runs alone.
 """
 
 from __future__ import annotations
 
 import time
-from collections import deque
+from collections import defaultdict, deque
 from typing import Any
 
 from celery.worker import state
@@ -26,54 +26,64 @@ class Isolation:
         self._submit = consumer.on_task_request
         self._timer = consumer.timer
         self._deliveries = deliveries
-        self._last_attempts: deque[Any] = deque()
-        self._others: deque[Any] = deque()
-        self._isolated: Delivery | None = None
+        # Both by Attempt.concurrency_max.
+        self._waiting: dict[int | None, deque[Any]] = defaultdict(deque)
+        self._running: dict[int, list[Delivery]] = defaultdict(list)
         self._pause_until = 0.0
-        self._check: Any = None  # The timer's entry, while there is anything to do.
+        self._check: Any = None  # The timer's entry, while tasks wait.
 
     def submit(self, request: Any) -> None:
         delivery = getattr(request, "delivery", None)
-        if delivery is not None and delivery.attempt.needs_isolation:
-            self._last_attempts.append(request)
-            if self._check is None:
-                self._pause_until = time.monotonic() + _PAUSE_MAX_S
-                self._check = self._timer.call_after(_CHECK_S, self._advance)
-        elif self._check is not None and time.monotonic() < self._pause_until:
-            self._others.append(request)
-        else:
+        limit = delivery.attempt.concurrency_max if delivery else None
+        if limit is None and not self._is_paused():
             self._run(request)
+            return
+        if limit == 1 and not self._has_last_attempts():
+            self._pause_until = time.monotonic() + _PAUSE_MAX_S
+        self._waiting[limit].append(request)
+        if self._check is None:
+            self._check = self._timer.call_after(_CHECK_S, self._advance)
 
     def clear(self) -> None:
         """Forget the waiting tasks, which the worker gives back."""
-        self._last_attempts.clear()
-        self._others.clear()
+        for requests in self._waiting.values():
+            requests.clear()
         if self._check is not None:
             self._check.cancel()
             self._check = None
+
+    def _is_paused(self) -> bool:
+        return time.monotonic() < self._pause_until and self._has_last_attempts()
+
+    def _has_last_attempts(self) -> bool:
+        return bool(self._waiting[1] or self._count_running(1))
+
+    def _count_running(self, limit: int) -> int:
+        self._running[limit] = [d for d in self._running[limit] if not d.is_settled]
+        return len(self._running[limit])
+
+    def _may_run(self, limit: int | None) -> bool:
+        if limit is not None and self._count_running(limit) >= limit:
+            return False
+        if not self._is_paused():
+            return True
+        is_busy = state.active_requests or self._deliveries.any_submitted
+        return limit == 1 and not is_busy
+
+    def _advance(self) -> None:
+        try:
+            for limit, requests in list(self._waiting.items()):
+                while requests and self._may_run(limit):
+                    request = requests.popleft()
+                    if limit is not None:
+                        self._running[limit].append(request.delivery)
+                    self._run(request)
+        finally:
+            self._check = None
+            if any(self._waiting.values()):
+                self._check = self._timer.call_after(_CHECK_S, self._advance)
 
     def _run(self, request: Any) -> None:
         if delivery := getattr(request, "delivery", None):
             delivery.is_submitted = True
         self._submit(request)
-
-    def _advance(self) -> None:
-        try:
-            self._run_next()
-        finally:
-            self._check = None
-            if self._isolated or self._last_attempts or self._others:
-                self._check = self._timer.call_after(_CHECK_S, self._advance)
-
-    def _run_next(self) -> None:
-        is_overdue = time.monotonic() >= self._pause_until
-        if self._isolated and self._isolated.is_settled:
-            self._isolated = None
-        is_idle = not (state.active_requests or self._deliveries.any_submitted)
-        if self._last_attempts and not self._isolated and (is_idle or is_overdue):
-            request = self._last_attempts.popleft()
-            self._isolated = request.delivery
-            self._run(request)
-        if is_overdue or not (self._isolated or self._last_attempts):
-            while self._others:
-                self._run(self._others.popleft())

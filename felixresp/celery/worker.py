@@ -8,6 +8,7 @@ from typing import Any
 
 from celery import bootsteps
 from celery.signals import worker_ready
+from celery.worker.request import __optimize__ as update_log_levels
 from kombu.utils.imports import symbol_by_name
 
 from felixresp.celery.deliveries import Deliveries
@@ -49,6 +50,7 @@ class Claims(bootsteps.StartStopStep):
 
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
+        update_log_levels()  # Celery has read them before logging was set up.
         self._deliveries = Deliveries()
         self._isolation = Isolation(consumer, self._deliveries)
         consumer.on_task_request = self._on_task_request

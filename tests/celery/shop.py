@@ -49,6 +49,14 @@ def create(folder, settings):
         os.kill(os.getpid(), signal.SIGKILL)
 
     @task
+    def kill_worker(name, beside):
+        note(name)
+        starts = Path(folder, "starts")
+        while beside not in starts.read_text().split():
+            time.sleep(0.01)
+        os.killpg(0, signal.SIGKILL)
+
+    @task
     def leave():
         sys.exit()
 
@@ -59,7 +67,7 @@ def create(folder, settings):
     def retry(self, name):
         note(name)
         if not self.request.retries:
-            raise self.retry(countdown=3600)
+            raise self.retry(countdown=3600, exc=OSError("the partner is down"))
 
     def requeue(name):
         note(name)

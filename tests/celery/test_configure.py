@@ -47,6 +47,26 @@ def test_the_applications_own_settings_have_precedence(namespace):
     assert flags(app, acks_on_failure_or_timeout=True) == (False, True, True)
 
 
+@pytest.mark.parametrize(
+    ("settings", "is_ours"),
+    [
+        ({"broker_url": "redis://felixresp"}, False),
+        ({"broker_url": "felixresp://a", "broker_read_url": "amqp://b"}, False),
+        ({"broker_url": ["felixresps://a", "felixresps://b"]}, True),
+        ({"broker_url": "redis://a", "broker_transport": "felixresp"}, True),
+    ],
+)
+def test_another_broker_gets_only_late_acks(settings, is_ours):
+    app = Celery(set_as_current=False)
+    configure(app)
+    assert app.conf.task_acks_late
+
+    app.conf.update(settings)
+
+    assert flags(app) == ((True, True, False) if is_ours else (True, None, True))
+    assert "task_acks_late" in app.conf.humanize(with_defaults=True)
+
+
 def test_configure_refuses_to_come_too_late():
     app = Celery(set_as_current=False)
     app.finalize()

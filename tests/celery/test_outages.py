@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 
 def through_an_outage(shop, name, outage):
-    """Tasks in each state before it, and one from afterwards, all run."""
+    """Tasks in each state before it, and one from afterwards, run once."""
     shop.send("hold", name)
     until(lambda: shop.starts(name))
     names = [f"{name}-{number}" for number in range(7)]
@@ -28,7 +28,7 @@ def through_an_outage(shop, name, outage):
 
     until(lambda: set(names) <= set(shop.starts()))
     shop.until_idle()
-    assert shop.dead_letters() == []
+    assert (sorted(shop.starts()), shop.dead_letters()) == ([name, *names], [])
 
 
 @pytest.mark.parametrize(

@@ -195,6 +195,44 @@ def test_closing_gives_back_claims_without_an_attempt(shop):
     assert [job["attempts"] for job in shop.jobs("WAITING")] == [0]
 
 
+def test_a_requeued_task_is_redelivered(shop):
+    shop.send("add", 1)
+    queue = CELERY(connect(shop))
+    first = queue.get()
+
+    first.requeue()
+
+    flags = [one.delivery_info["redelivered"] for one in (first, queue.get())]
+    assert flags == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("own", "rule"),
+    [
+        ({}, "discard-old"),
+        ({"follow-max-ms": 1000}, "discard-old"),
+        ({"max-in-flight": 10}, "discard-old"),
+        ({"max-dead-letters": 10}, "block"),
+        ({"dead-letters-full": "keep"}, "keep"),
+    ],
+)
+def test_old_dead_letters_are_discarded_by_default(shop, own, rule):
+    consume(quick(shop, group_settings=own))
+
+    assert shop.group()["settings"]["dead-letters-full"] == rule
+
+
+@pytest.mark.parametrize("code", ["TRYAGAIN", "CLUSTERDOWN", "READONLY", "BUSY", "ERR"])
+def test_a_transient_reply_is_an_error_that_workers_outlive(shop, code):
+    connection = connect(shop)
+    script = f"return redis.error_reply('{code} not now')"
+
+    with pytest.raises(redis.ResponseError, match="not now") as raised:
+        connection.default_channel.client.eval(script, 0)
+
+    assert isinstance(raised.value, connection.connection_errors) == (code != "ERR")
+
+
 def test_purge_spares_running_tasks_and_dead_letters(shop, monkeypatch):
     monkeypatch.setattr("felixresp.celery.streams._PAGE", 2)
     for countdown in (None, 3600):

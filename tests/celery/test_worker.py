@@ -8,9 +8,11 @@ from contextlib import suppress
 from urllib.request import urlopen
 
 import pytest
+import redis
 from celery import chord
 from kombu.exceptions import OperationalError
 
+from felixresp.tools.queries.reports.task_stats import read_tasks
 from tests.celery.running import ALONE, SHORT_GRACE, Shop
 from tests.support.server_process import HOST, free_port
 from tests.support.waiting import WAIT_S, until
@@ -21,7 +23,6 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
 def test_a_task_is_held_until_its_worker_is_killed(shop, pool):
-    """The first task outlasts every timeout, and lets no heartbeat run."""
     flags = *ALONE, f"--pool={pool}"
     first = shop.worker(*flags, options={"visibility_timeout": 0.1})
     shop.send("hold_the_gil", "long", 1)
@@ -103,6 +104,33 @@ def test_a_worker_starts_on_a_full_server_and_drains_it(shop, server):
     assert "maxmemory" in shop.dead_letters()[0]["reason"].splitlines()[0]
 
 
+def test_a_task_that_kills_its_worker_is_the_only_dead_letter(shop, server):
+    backend = {"result_backend": server.url}
+    tasks = shop.variant(**backend).tasks
+    killer = tasks["kill_worker"].s("killer", "beside")
+    result = killer.on_error(tasks["note"].si("errback")).delay()
+    shop.send("hold", "beside")
+    shop.send("note", "prefetched")
+
+    def start():
+        grace = SHORT_GRACE | {"max-attempts": 2}
+        return shop.worker(*ALONE, "-c2", grace=grace, **backend)
+
+    for _ in range(2):
+        assert start().process.wait(WAIT_S) == -signal.SIGKILL
+        until(lambda: not shop.group()["claimed"])
+    assert sorted(shop.starts()) == ["beside", "killer", "killer"]
+    shop.release("beside")
+    start()
+    until(lambda: shop.starts("errback"))
+    shop.until_idle()
+
+    (letter,) = shop.dead_letters()
+    assert (letter["attempts"], result.state) == (2, "FAILURE")
+    assert letter["reason"].startswith("WorkerLostError: The worker died")
+    assert shop.starts()[3:] == ["beside", "prefetched", "errback"]
+
+
 class TestOneWorker:
     @pytest.fixture(scope="class")
     @staticmethod
@@ -162,12 +190,17 @@ class TestOneWorker:
 
         assert (shop.starts("requeue"), shop.dead_letters()) == (7, [])
 
-    def test_a_retry_waits_in_the_server_until_it_is_run_by_hand(self, shop):
+    def test_a_retry_waits_in_the_server_until_it_is_run_by_hand(self, shop, server):
         result = shop.send("retry", "retry")
         (job,) = until(lambda: shop.jobs("SCHEDULED"))
         shop.until_idle()
         inspect = shop.app.control.inspect(["one@here"], timeout=WAIT_S)
         assert inspect.scheduled() == {"one@here": []}
+        with redis.Redis(HOST, server.port, protocol=2) as client:
+            rows = read_tasks(client.execute_command("XTASKS")).rows
+        (row,) = (row for row in rows if row.task == b"retry")
+        assert (row.done, row.failed, row.dead) == (0, 1, 0)
+        assert row.reason == b"OSError: the partner is down"
 
         shop.client.execute_command("XJOB RUN celery workers", job["id"])
 

@@ -31,7 +31,15 @@ def _excess(group: Group) -> int:
 
 def blocks_at_limit(group: Group) -> bool:
     rule = group.settings.group_dead_letters_full
-    return rule == BLOCK or group.ledger.is_memory_short()
+    return rule == BLOCK or (group.ledger.is_memory_short() and not _has_old(group))
+
+
+def _has_old(group: Group) -> bool:
+    """Whether a new letter would replace an old one, and so take no more memory."""
+    if group.settings.group_dead_letters_full != DISCARD_OLD or not group.resident:
+        return False
+    oldest = group.dead_letters.by_death.first(1)
+    return bool(oldest) and oldest[0].dead_ms < group.ledger.now_ms - KEPT_MS
 
 
 def is_overfull(group: Group) -> bool:
@@ -44,7 +52,7 @@ def is_overfull(group: Group) -> bool:
 def waits_for_memory(group: Group) -> bool:
     """Whether the DLQ stops the group only because memory is short."""
     rule = group.settings.group_dead_letters_full
-    return rule != BLOCK and _excess(group) >= 0 and group.ledger.is_memory_short()
+    return rule != BLOCK and _excess(group) >= 0 and blocks_at_limit(group)
 
 
 def watch_limit(group: Group) -> None:

@@ -115,12 +115,12 @@ def note_dead(group: Group, ids: Sequence[EntryID], now_ms: int) -> None:
 
 
 def _has_failed(group: Group, id_: EntryID) -> bool:
-    """Whether the job awaits a retry. To ack it then is to give up, or to retry it as
-    a new entry, as Celery does."""
+    """Whether the ack follows XNACK FAIL with RETRYCOUNT 0. In that way Celery's worker
+    ends a failed job whose retry is a new entry."""
     history = group.histories.get(id_)
-    if not history or history[-1].how != b"fail":
+    if not history or history[-1].how != b"fail" or id_ not in group.pending:
         return False
-    return id_ in group.pending and not group.is_claimed(id_)
+    return not (group.is_claimed(id_) or group.tally(id_).attempts)
 
 
 def _fail(group: Group, task: Task, summary: bytes, now_ms: int) -> None:

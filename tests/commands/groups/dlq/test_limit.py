@@ -174,6 +174,18 @@ def test_the_default_of_a_task_queue_is_not_stored(driver, server, own, rule):
     assert kept.get("dead-letters-full") == own.get("dead-letters-full")
 
 
+def test_short_memory_does_not_block_while_old_letters_make_room():
+    jobs = Jobs(DISCARDS)
+    jobs.dead_letter(2)
+    jobs.add("a")
+    jobs.keyspace.footprint.usable_bytes = 2
+    assert jobs.poll() == []
+
+    jobs.wait(KEPT_MS + 1)
+
+    assert jobs.poll() == [3]
+
+
 def test_auto_removes_the_rule(stored):
     stored.configure("dead-letters-full AUTO")
     stored.restart(crash=True)
