@@ -43,7 +43,7 @@ class Attempt:
         """How many attempts like this may run together, if whole workers have died in
         the earlier ones."""
         # One death is routine, and a redriven task begins with attempt 2.
-        unlimited = 1 if self.is_last and not self._reason else 2
+        unlimited = 1 if self.is_last and self._reason in (b"", _GIVEN_BACK) else 2
         if not self._limit or self.number <= unlimited:
             return None
         if self._reason.startswith(_PROCESS_DIED):
@@ -76,5 +76,5 @@ class Attempt:
             return ()
         if mode != "SILENT":
             return "RETRYCOUNT", self.number
-        reason = ("REASON", _GIVEN_BACK) if self._is_noted else ()
+        reason = ("REASON", self._reason or _GIVEN_BACK) if self._is_noted else ()
         return "RETRYCOUNT", max(self.number - 1, 0), *reason

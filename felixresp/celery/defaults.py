@@ -27,16 +27,19 @@ def configure(app: Celery) -> None:
     if app.finalized:
         msg = "call felixresp.celery.configure(app) right after app = Celery(...)"
         raise RuntimeError(msg)
-    app.on_after_configure.connect(_add_defaults)
+    app.on_after_configure.connect(_on_configured)
     if app.configured:
-        _add_defaults(app)
+        _on_configured(app)
 
 
-def _add_defaults(sender: Celery, **_: object) -> None:
+def _on_configured(sender: Celery, **_: object) -> None:
+    add_defaults(sender, _Defaults(sender.conf))
+
+
+def add_defaults(app: Celery, defaults: Mapping[str, object]) -> None:
     """Just before Celery's own: app.add_defaults() would override a config module."""
-    defaults = _Defaults(sender.conf)
-    sender.conf.maps.insert(-1, defaults)
-    sender.conf.defaults.insert(-1, defaults)
+    app.conf.maps.insert(-1, defaults)
+    app.conf.defaults.insert(-1, defaults)
 
 
 class _Defaults(Mapping[str, bool]):

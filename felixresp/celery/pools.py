@@ -10,7 +10,8 @@ from importlib import import_module
 from typing import Any
 from weakref import WeakSet
 
-from celery.concurrency import prefork, thread
+from billiard.einfo import ExceptionInfo
+from celery.concurrency import prefork, solo, thread
 from celery.signals import worker_shutting_down
 from celery.worker import state
 
@@ -21,6 +22,8 @@ def patch_pool(sender: Any, **_: object) -> None:
     """For the signal worker_ready."""
     _consumers.add(sender)
     pool, hub = sender.pool, sender.hub
+    if pool.is_green or isinstance(pool, thread.TaskPool | solo.TaskPool):
+        _report_escaped_errors(pool)
     if hub is None:
         return
     if isinstance(pool, prefork.TaskPool):
@@ -32,11 +35,15 @@ def patch_pool(sender: Any, **_: object) -> None:
             _add_wakeup(hub)
 
 
+def is_told_to_stop() -> bool:
+    exit_codes = state.should_stop, state.should_terminate
+    return any(code is not None and code is not False for code in exit_codes)
+
+
 def is_shutting_down(channel: object) -> bool:
     """Whether the channel feeds a worker that was told to stop. The solo and gevent
     pools block in the middle of a batch, where Celery does not check."""
-    exit_codes = state.should_stop, state.should_terminate
-    if all(code is None or code is False for code in exit_codes):
+    if not is_told_to_stop():
         return False
     return any(getattr(c.task_consumer, "channel", None) is channel for c in _consumers)
 
@@ -54,6 +61,22 @@ def free_slot(pool: Any) -> None:
     for consumer in _consumers:
         if consumer.pool is pool and consumer.hub and pool.uses_semaphore:
             consumer.hub.call_soon(consumer.controller.semaphore.release)
+
+
+def _report_escaped_errors(pool: Any) -> None:
+    """If the backend refuses a task's failure too, these pools report no end at all."""
+    on_apply = pool.on_apply
+
+    def run(trace: Any, /, *args: Any, **kwargs: Any) -> Any:
+        try:
+            return trace(*args, **kwargs)
+        except Exception:
+            return True, ExceptionInfo(), 0  # Celery's form: failed, why, run time.
+
+    def apply(trace: Any, *args: Any, **kwargs: Any) -> Any:
+        return on_apply(partial(run, trace), *args, **kwargs)
+
+    pool.on_apply = apply
 
 
 def _keep_running_tasks(pool: Any) -> None:

@@ -14,7 +14,12 @@ from celery.worker import request, state
 
 from felixresp.celery.deliveries import Delivery
 from felixresp.celery.entries import Claim
-from felixresp.celery.pools import abort_of, free_slot, is_shutting_down
+from felixresp.celery.pools import (
+    abort_of,
+    free_slot,
+    is_shutting_down,
+    is_told_to_stop,
+)
 from felixresp.worker.failures import Failure, reason_of
 
 
@@ -60,9 +65,11 @@ class _Request(request.Request):
         cls.on_success, cls.execute_using_pool = on_end, execute
 
     def on_accepted(self, *args: Any, **kwargs: Any) -> Any:
-        if self._abort and not self._start():
+        if not self._abort:
+            return super().on_accepted(*args, **kwargs)
+        if not self._start():
             raise self._abort
-        return super().on_accepted(*args, **kwargs)
+        return self._settling(super().on_accepted, *args, **kwargs)
 
     def _start(self) -> bool:
         """Return False, and give the task back, if it must not start."""
@@ -131,6 +138,7 @@ class _Request(request.Request):
         try:
             return handler(*args, **kwargs)
         except Exception:
+            state.task_ready(self)
             self.reject()
             raise
 
@@ -149,7 +157,14 @@ class _Request(request.Request):
             if self not in state.active_requests:
                 self.on_dropped()
 
+    def acknowledge(self) -> Any:
+        if is_told_to_stop():  # The event loop would send it after the last task.
+            self._on_ack = self.message.ack_log_error
+        return super().acknowledge()
+
     def reject(self, requeue: bool = False) -> Any:
+        if is_told_to_stop():
+            self.on_reject = self.message.reject_log_error
         # Celery would run it again, though it has told the backend that it failed.
         requeue = requeue and not self._timed_out
         self._is_requeued = requeue and not self.acknowledged

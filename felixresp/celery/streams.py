@@ -289,7 +289,7 @@ def is_missing(error: ResponseError) -> bool:
     return str(error).startswith(_MISSING)
 
 
-def is_full(error: RedisError) -> bool:
+def is_full(error: BaseException) -> bool:
     return isinstance(error, OutOfMemoryError) or "MISCONF" in str(error)
 
 

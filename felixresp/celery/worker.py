@@ -13,6 +13,7 @@ from kombu.utils.imports import symbol_by_name
 
 from felixresp.celery.deliveries import Deliveries
 from felixresp.celery.isolation import Isolation
+from felixresp.celery.outages import wait_out_outages
 from felixresp.celery.pools import patch_pool
 from felixresp.celery.request import request_class
 from felixresp.celery.shortages import watch_server
@@ -29,6 +30,7 @@ def prepare_worker(sender: Any, **_: object) -> None:
     worker_ready.connect(patch_pool)
     worker_ready.connect(watch_server)
     sender.app.steps["consumer"].add(Claims)
+    wait_out_outages(sender.app)
     tasks = sender.app.tasks
     for task in tasks.values():
         task.Request = request_class(symbol_by_name(task.Request))

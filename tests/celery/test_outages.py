@@ -6,6 +6,7 @@ import pytest
 
 from tests.celery.running import ALONE, Shop
 from tests.shards.nodes import Node, key_in
+from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import new_database, store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
@@ -46,6 +47,31 @@ def test_a_restart(tmp_path, pool, end):
         through_an_outage(shop, "task", lambda: (getattr(server, end)(), start()))
 
         until(lambda: shop.app.control.ping(limit=1))
+
+
+def test_tasks_that_end_during_an_outage_wait_for_the_server(shop, server):
+    refused = []
+
+    def breaks(data, _from_server):
+        """More often than Celery retries by itself."""
+        for command in (b"\nGET\r", b"\nXADD\r"):
+            if command in data and refused.count(command) < 5:
+                refused.append(command)
+                return True
+        return False
+
+    address = f"://{HOST}:{shop.enter_context(Proxy(server.port, breaks)).port}"
+    note = shop.variant(result_backend=server.url).tasks["note"]
+    result = (note.si("first") | note.si("second")).delay()
+
+    shop.worker(
+        *ALONE, broker_url=f"felixresp{address}", result_backend=f"redis{address}"
+    )
+
+    result.get(WAIT_S)
+    shop.until_idle()
+    assert (shop.starts(), shop.dead_letters()) == (["first", "second"], [])
+    assert len(refused) == 10
 
 
 def test_a_failover_over_postgresql(postgres, tmp_path):

@@ -29,6 +29,20 @@ def test_a_warm_shutdown_finishes_one_task_and_gives_back_the_others(shop):
     assert shop.group()["in-flight"] == 0
 
 
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_a_draining_worker_acks_each_task_when_it_ends(shop, pool):
+    for name in ("short", "long"):
+        shop.send("hold", name)
+    worker = shop.worker(*ALONE, "-c2", f"--pool={pool}", "-ldebug")
+    until(lambda: len(shop.starts()) == 2)
+
+    worker.process.terminate()
+    until(lambda: "Stopping Pool" in worker.log)
+    shop.release("short")
+
+    until(lambda: shop.group()["backlog"] == 1)
+
+
 @pytest.mark.parametrize("size", [1, 1_000_000])
 def test_a_warm_shutdown_acks_a_task_that_was_on_its_way_to_a_process(shop, size):
     worker = shop.worker(*ALONE, "-ldebug")

@@ -85,7 +85,8 @@ def test_without_configure_the_worker_warns_and_without_prefetch_it_takes_one(sh
     assert "call felixresp.celery.configure(app)" in worker.log
 
 
-def test_a_worker_starts_on_a_full_server_and_drains_it(shop, server):
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_a_worker_starts_on_a_full_server_and_drains_it(shop, server, pool):
     shop.send("retry", "waiting")
     shop.callback(shop.client.config_set, "maxmemory", 0)
     shop.client.config_set("maxmemory", 1)
@@ -93,7 +94,8 @@ def test_a_worker_starts_on_a_full_server_and_drains_it(shop, server):
         with pytest.raises(OperationalError, match="maxmemory"):
             shop.send("note", "refused", queue=queue)
 
-    worker = shop.worker(result_backend=server.url)  # It refuses the failure too.
+    # The backend refuses the failure too.
+    worker = shop.worker(f"--pool={pool}", result_backend=server.url)
     shop.until_idle()
     until(lambda: f"-p {server.port} CONFIG SET maxmemory 1mb`" in worker.log)
     shop.client.config_set("maxmemory", 0)

@@ -1,0 +1,52 @@
+"""Have a task that ends during an outage wait for the server.
+
+Celery would fail it, because it cannot store the result, or enqueue a retry or the next
+link of a chain. Only for workers: a web request should not wait that long.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+from uuid import uuid4
+
+import redis
+from kombu.exceptions import OperationalError
+
+from felixresp.celery.defaults import add_defaults
+from felixresp.celery.entries import RESEND_ID
+from felixresp.celery.streams import is_full
+
+_WAIT_MAX_S = 60
+_RETRY_S = 1
+_UNAVAILABLE = OperationalError, redis.ConnectionError, redis.TimeoutError
+_BACKEND_DEFAULTS = {
+    "result_backend_always_retry": True,
+    "result_backend_max_sleep_between_retries_ms": 4000,  # With jitter, 2 s on average.
+    "result_backend_max_retries": 40,
+}
+
+
+def wait_out_outages(app: Any) -> None:
+    if not app.conf.result_backend_always_retry:  # Else its own limits hold.
+        add_defaults(app, _BACKEND_DEFAULTS)
+    send, retries = app.amqp.send_task_message, app.conf.task_publish_retry
+
+    def send_patiently(producer: Any, *args: Any, **options: Any) -> Any:
+        connection = producer.connection
+        is_ours = connection.transport.driver_name == "felixresp"
+        if not (is_ours and options.get("retry", retries)):
+            return send(producer, *args, **options)
+        options[RESEND_ID] = uuid4().hex
+        deadline = time.monotonic() + _WAIT_MAX_S
+        while True:
+            try:
+                return send(producer, *args, **options)
+            except _UNAVAILABLE as error:
+                if is_full(error.__cause__ or error) or time.monotonic() > deadline:
+                    raise
+            time.sleep(_RETRY_S)
+            connection.collect()  # Only a new channel tries the other URLs.
+            producer.revive(connection)
+
+    app.amqp.send_task_message = send_patiently
