@@ -1,7 +1,7 @@
-"""Run Celery's own integration tests of the canvas, on a felixresp server.
+"""Run Celery's own integration tests of tasks and the canvas, on a felixresp server.
 
-    python -m tests.celery.canvas felixresp [PYTEST ARGUMENTS]
-    python -m tests.celery.canvas redis
+    python -m tests.celery.upstream felixresp [--only tasks] [PYTEST ARGUMENTS]
+    python -m tests.celery.upstream redis
 
 The tests come from the source distribution of the installed Celery. A run takes
 minutes, most of them waiting.
@@ -20,10 +20,12 @@ from pathlib import Path
 from tests.support.repository import ROOT
 from tests.support.server_process import HOST, ServerProcess, environment
 
-TESTS = "t/integration/test_canvas.py"
+FILES = {name: f"t/integration/test_{name}.py" for name in ("tasks", "canvas")}
 PLUGINS = "pytest-rerunfailures", "pytest-subtests", "pytest-timeout"
 # It publishes a property that is no JSON, and excuses only URLs that begin with redis.
-ONLY_FOR_AMQP = f"{TESTS}::test_chain::test_chord_header_id_duplicated_on_rabbitmq"
+ONLY_FOR_AMQP = (
+    f"{FILES['canvas']}::test_chain::test_chord_header_id_duplicated_on_rabbitmq"
+)
 # For pytest's -p. Celery's fixtures make their applications with TestApp.
 CONFIGURING = """
 import celery.contrib.testing.app as testing
@@ -57,13 +59,15 @@ def fetch(home: Path) -> Path:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("scheme", choices=("felixresp", "redis"))
+    parser.add_argument("--only", choices=FILES, help="run one file of tests")
     options, for_pytest = parser.parse_known_args()
+    files = [FILES[options.only]] if options.only else FILES.values()
     with (
         tempfile.TemporaryDirectory() as home,
         ServerProcess.start(Path(home, "data")) as server,
     ):
         folder = fetch(Path(home))
-        command = [sys.executable, "-m", "pytest", TESTS]
+        command = [sys.executable, "-m", "pytest", *files]
         command += ["-p", "celery.contrib.pytest"]
         if options.scheme == "felixresp":
             (folder / "configuring.py").write_text(CONFIGURING)
@@ -74,6 +78,7 @@ def main() -> int:
             "TEST_BACKEND": server.url,
             "REDIS_HOST": HOST,
             "REDIS_PORT": str(server.port),
+            "WORKER_LOGLEVEL": "INFO",  # Two tests read the worker's log.
         }
         env = environment() | variables
         return subprocess.call([*command, *for_pytest], cwd=folder, env=env)
