@@ -38,10 +38,10 @@ class Deliveries:
     _streams: Streams  # Of the latest channel.
     _timeout_s: float
 
-    def __init__(self) -> None:
+    def __init__(self, heartbeat: Heartbeat) -> None:
         self._held: dict[tuple[str, str], Delivery] = {}  # By queue and entry ID.
         self._lock = threading.RLock()  # Never held during a request.
-        self._heartbeat = Heartbeat()
+        self._heartbeat = heartbeat
         self._has_failed = False  # A request has, since the last poll's reply.
         self._announced: dict[str, str] = {}  # The consumer's name, by queue.
 

@@ -44,6 +44,11 @@ class Heartbeat:
         name = "felixresp-heartbeat"
         threading.Thread(target=self._supervise, name=name, daemon=True).start()
 
+    def expect(self, within_s: float) -> None:
+        """Stop the heartbeats unless this is called again in that time."""
+        with self._lock:
+            self._send(("expect", within_s))
+
     def hold(self, *claims: Claim) -> None:
         with self._lock:
             self._held.update(claims)

@@ -7,6 +7,7 @@ nothing of this package, and so not Celery.
 
 from __future__ import annotations
 
+import math
 import os
 import pickle
 import signal
@@ -25,7 +26,8 @@ from felixresp.worker.client import is_transient
 
 Command = tuple[str | bytes | int, ...]
 
-FLUSH_S = 10  # How long acks are retried after the worker has ended.
+FLUSH_S = 60  # How long acks are retried after the worker has ended.
+_GIVE_BACK_S = 2  # And silent nacks, whose claims would expire anyway.
 RETRY_S = 0.25
 _INTERVAL_S = 1.0
 _LINGER_S = 10  # A connection without claims stays open for the next ones.
@@ -53,7 +55,7 @@ class Sender:
         self._queues: dict[tuple[str, str], _Queue] = {}
         self._servers: list[dict[str, Any]] = []
         self._timeout_s = self._hold_max_s = 0.0
-        self._has_ended = False
+        self._hung_at = self._ended_at = math.inf
 
     def serve(self, calls: IO[bytes]) -> None:
         with calls, suppress(EOFError, pickle.UnpicklingError):  # The worker has died.
@@ -72,6 +74,9 @@ class Sender:
         self._servers = servers
         self._timeout_s, self._hold_max_s = timeout_s, hold_max_s
 
+    def expect(self, within_s: float) -> None:
+        self._hung_at = time.monotonic() + within_s
+
     def hold(self, key: str, consumer: str, entry_id: str) -> None:
         self._queue(key, consumer).held_since[entry_id] = time.monotonic()
 
@@ -85,11 +90,16 @@ class Sender:
         queue.wakeup.set()
 
     def flush(self) -> None:
-        deadline = time.monotonic() + FLUSH_S
-        for queue in list(self._queues.values()):
-            while queue.unsettled and time.monotonic() < deadline:
-                time.sleep(0.01)
-        self._has_ended = True
+        self._ended_at = min(self._ended_at, time.monotonic())
+        while not all(map(self._is_over, list(self._queues.values()))):
+            time.sleep(0.01)
+
+    def _is_over(self, queue: _Queue) -> bool:
+        waits_s = [
+            _GIVE_BACK_S if "SILENT" in command else FLUSH_S
+            for _, command in queue.unsettled.copy()
+        ]
+        return time.monotonic() >= self._ended_at + max(waits_s, default=0)
 
     def _queue(self, key: str, consumer: str) -> _Queue:
         queue = self._queues.get((key, consumer))
@@ -101,7 +111,7 @@ class Sender:
     def _keep(self, queue: _Queue) -> None:
         pause_s = interval_s = min(_INTERVAL_S, self._timeout_s / 4)
         used_at = time.monotonic()
-        while not self._has_ended:
+        while not self._is_over(queue):
             queue.wakeup.wait(pause_s)
             queue.wakeup.clear()
             now = time.monotonic()
@@ -119,7 +129,9 @@ class Sender:
         queue.disconnect()
 
     def _is_worker_frozen(self) -> bool:
-        """As by SIGSTOP. A frozen container or machine stops us too."""
+        """By a hang or SIGSTOP. A frozen container or machine stops us too."""
+        if time.monotonic() > self._hung_at:
+            return True
         try:
             state = self._worker_stat.read_bytes().rpartition(b")")[2].split()[0]
         except (OSError, IndexError):

@@ -94,6 +94,7 @@ def _keep_running_tasks(pool: Any) -> None:
         for number, job in sent.items():
             if job._write_to._is_alive() and not job.ready():
                 inner._cache[number] = job
+                inner._busy_workers.add(job._write_to.inqW_fd)
         for number, job in jobs.items():
             if not (job.ready() or (number in sent and number in inner._cache)):
                 with suppress(AttributeError):  # Not every job is a task.

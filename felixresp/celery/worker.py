@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from typing import Any
 
 from celery import bootsteps
+from celery.concurrency import prefork
 from celery.signals import worker_ready
 from celery.worker.request import __optimize__ as update_log_levels
 from kombu.utils.imports import symbol_by_name
 
 from felixresp.celery.deliveries import Deliveries
+from felixresp.celery.heartbeat import Heartbeat
 from felixresp.celery.isolation import Isolation
 from felixresp.celery.outages import wait_out_outages
 from felixresp.celery.pools import patch_pool
@@ -19,6 +22,7 @@ from felixresp.celery.request import request_class
 from felixresp.celery.shortages import watch_server
 
 _log = logging.getLogger("felixresp.celery")
+_HUNG_TIMEOUTS = 10  # In an outage the event loop rightly blocks for a minute or two.
 _RECLAIM_S = 1.0  # After an outage, for other workers' heartbeats to arrive.
 
 
@@ -53,7 +57,9 @@ class Claims(bootsteps.StartStopStep):
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
         update_log_levels()  # Celery has read them before logging was set up.
-        self._deliveries = Deliveries()
+        self._heartbeat = Heartbeat()
+        self._watchdog: Any = None  # The timer's entry.
+        self._deliveries = Deliveries(self._heartbeat)
         self._isolation = Isolation(consumer, self._deliveries)
         consumer.on_task_request = self._on_task_request
 
@@ -63,8 +69,22 @@ class Claims(bootsteps.StartStopStep):
         self._deliveries.attach(consumer.task_consumer.channel)
         if consumer.restart_count:
             time.sleep(_RECLAIM_S)
+        if consumer.hub and isinstance(consumer.pool, prefork.TaskPool):
+            self._start_watchdog(consumer)
+
+    def _start_watchdog(self, consumer: Any) -> None:
+        """No task runs in this process, so an event loop that stands still has hung."""
+        timeout_s = consumer.task_consumer.channel.heartbeat_timeout
+        soft_shutdown_s = consumer.app.conf.worker_soft_shutdown_timeout or 0
+        within_s = _HUNG_TIMEOUTS * timeout_s + soft_shutdown_s
+        expect = self._heartbeat.expect
+        expect(within_s)
+        self._watchdog = consumer.hub.call_repeatedly(timeout_s, expect, within_s)
 
     def stop(self, _consumer: Any) -> None:
+        if self._watchdog is not None:
+            self._watchdog.cancel()
+            self._heartbeat.expect(math.inf)
         self._isolation.clear()
         self._deliveries.give_back_unstarted()
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from celery import Celery, Task
 from celery.exceptions import Reject
+from celery.worker.control import control_command
 
 import felixresp.celery
 
@@ -80,6 +81,11 @@ def create(folder, settings):
     task(retry, bind=True)
     task(requeue)
     return app
+
+
+@control_command()
+def hang(_state):
+    time.sleep(3600)
 
 
 def sum_up(numbers):

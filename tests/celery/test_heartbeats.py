@@ -59,6 +59,17 @@ def test_a_thawed_worker_does_not_start_what_another_has_taken(shop, pool):
     assert shop.starts() == ["running", "later"]
 
 
+def test_a_prefork_worker_whose_event_loop_hangs_loses_its_tasks(shop):
+    shop.send("hold", "running")
+    shop.worker(*ALONE, options={"heartbeat_timeout": 0.3})
+    until(lambda: shop.starts() and shop.client.pubsub_numpat())
+    until_extended(shop)
+
+    shop.app.control.broadcast("hang")
+
+    until(lambda: shop.jobs("WAITING"))
+
+
 def test_a_running_task_that_is_redelivered_to_its_worker_runs_once(shop):
     shop.send("hold", "running")
     shop.worker(*ALONE, "--pool=threads", "-c2")
