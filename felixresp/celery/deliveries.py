@@ -17,7 +17,8 @@ from redis import RedisError, ResponseError
 from felixresp.celery.attempts import Attempt
 from felixresp.celery.entries import Claim, Entry
 from felixresp.celery.heartbeat import Heartbeat
-from felixresp.celery.streams import Command, Streams, is_full
+from felixresp.celery.heartbeat_process import Command
+from felixresp.celery.streams import Streams, is_full
 from felixresp.worker.client import is_transient
 
 _FRESH_S = 3.0  # No claim is lost this soon: see disconnect-grace-ms.

@@ -32,7 +32,7 @@ def wait_out_outages(app: Any) -> None:
         add_defaults(app, _BACKEND_DEFAULTS)
     send, retries = app.amqp.send_task_message, app.conf.task_publish_retry
 
-    def send_patiently(producer: Any, *args: Any, **options: Any) -> Any:
+    def send_with_retries(producer: Any, *args: Any, **options: Any) -> Any:
         connection = producer.connection
         is_ours = connection.transport.driver_name == "felixresp"
         if not (is_ours and options.get("retry", retries)):
@@ -49,4 +49,4 @@ def wait_out_outages(app: Any) -> None:
             connection.collect()  # Only a new channel tries the other URLs.
             producer.revive(connection)
 
-    app.amqp.send_task_message = send_patiently
+    app.amqp.send_task_message = send_with_retries

@@ -16,7 +16,7 @@ from kombu.transport.redis import PRIORITY_STEPS, Channel
 from redis import ConnectionPool, OutOfMemoryError, RedisError, ResponseError
 
 from felixresp.celery.entries import Claim, Entry
-from felixresp.celery.heartbeat_process import heartbeat_command
+from felixresp.celery.heartbeat_process import Command, heartbeat_command
 from felixresp.job_format import (
     CELERY_FOLLOW_MAX_MS,
     CELERY_IN_FLIGHT_MAX,
@@ -24,8 +24,6 @@ from felixresp.job_format import (
     side_key,
 )
 from felixresp.worker.client import is_transient
-
-Command = tuple[str | bytes | int, ...]
 
 _SETTINGS = {
     "mode": "lease",

@@ -10,7 +10,7 @@ from typing import Any
 from celery import bootsteps
 from celery.concurrency import prefork
 from celery.signals import worker_ready
-from celery.worker.request import __optimize__ as update_log_levels
+from celery.worker.request import __optimize__
 from kombu.utils.imports import symbol_by_name
 
 from felixresp.celery.deliveries import Deliveries
@@ -28,6 +28,7 @@ _RECLAIM_S = 1.0  # After an outage, for other workers' heartbeats to arrive.
 
 def prepare_worker(sender: Any, **_: object) -> None:
     """For the signal worker_init."""
+    worker_ready.connect(_update_log_levels)
     with sender.app.connection_for_read() as connection:
         if connection.transport.driver_name != "felixresp":
             return
@@ -49,6 +50,11 @@ def prepare_worker(sender: Any, **_: object) -> None:
         )
 
 
+def _update_log_levels(**_: object) -> None:
+    """On any broker: Celery read them at our import, before logging was set up."""
+    __optimize__()
+
+
 class Claims(bootsteps.StartStopStep):
     """Celery starts and stops it with each connection, and shuts it down once."""
 
@@ -56,7 +62,6 @@ class Claims(bootsteps.StartStopStep):
 
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
-        update_log_levels()  # Celery has read them before logging was set up.
         self._heartbeat = Heartbeat()
         self._watchdog: Any = None  # The timer's entry.
         self._deliveries = Deliveries(self._heartbeat)
@@ -73,7 +78,7 @@ class Claims(bootsteps.StartStopStep):
             self._start_watchdog(consumer)
 
     def _start_watchdog(self, consumer: Any) -> None:
-        """No task runs in this process, so an event loop that stands still has hung."""
+        """No task runs in this process, so a blocked event loop has hung."""
         timeout_s = consumer.task_consumer.channel.heartbeat_timeout
         soft_shutdown_s = consumer.app.conf.worker_soft_shutdown_timeout or 0
         within_s = _HUNG_TIMEOUTS * timeout_s + soft_shutdown_s
