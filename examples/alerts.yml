@@ -159,12 +159,15 @@ groups:
           summary: "felixresp at {{ $labels.instance }} is busy more than 90% of the time"
           description: "INFO commandstats and SLOWLOG show the expensive commands. Split the queues between two independent servers."
       - alert: LittleMemory
-        expr: felixresp_memory_bytes / felixresp_system_memory_bytes > 0.85
+        # The container's limit; without one, the machine's memory.
+        expr: >-
+          (felixresp_container_memory_ratio > 0
+            or felixresp_memory_bytes / felixresp_system_memory_bytes) > 0.85
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "felixresp at {{ $labels.instance }} uses {{ $value | humanizePercentage }} of system memory"
-          description: "Lower cache-max-bytes, or delete keys and unfinished entries."
+          summary: "felixresp at {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its container's or machine's memory"
+          description: "Raise the container's limit, lower cache-max-bytes, or delete keys and unfinished entries."
       - alert: FewConnectionsLeft
         expr: felixresp_connected_clients / felixresp_max_clients > 0.9
         for: 5m

@@ -98,6 +98,25 @@ tests:
           - {labels: '{alertname="OutboxRelayStuck"}', value: 1}
           - {labels: '{alertname="OutboxRowsStay"}', value: 1}
 
+  - name: memory is measured against the container's limit, if there is one
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_container_memory_ratio{instance="full"}', values: "0.9x10"}
+      - {series: 'felixresp_memory_bytes{instance="full"}', values: "1x10"}
+      - {series: 'felixresp_system_memory_bytes{instance="full"}', values: "64x10"}
+      - {series: 'felixresp_container_memory_ratio{instance="no limit"}', values: "0x10"}
+      - {series: 'felixresp_memory_bytes{instance="no limit"}', values: "60x10"}
+      - {series: 'felixresp_system_memory_bytes{instance="no limit"}', values: "64x10"}
+      - {series: 'felixresp_container_memory_ratio{instance="sum of many nodes"}', values: "0.5x10"}
+      - {series: 'felixresp_memory_bytes{instance="sum of many nodes"}', values: "90x10"}
+      - {series: 'felixresp_system_memory_bytes{instance="sum of many nodes"}', values: "64x10"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="LittleMemory", instance="full"}', value: 1}
+          - {labels: '{alertname="LittleMemory", instance="no limit"}', value: 1}
+
   - name: no alert fires on a healthy server
     interval: 1m
     input_series:

@@ -167,6 +167,9 @@ def _of_server(info: Mapping[str, str]) -> Iterator[Metric]:
     yield _gauge(
         "writable", "Whether writes are accepted: 0 on a full disk.", int(is_writable)
     )
+    if ratio := info.get("container_memory_ratio"):
+        help_text = "Used share of the container's memory limit, on the fullest node."
+        yield _gauge("container_memory_ratio", help_text, float(ratio))
     if int(info.get("shards_missing", 0)):
         return  # Prometheus would take a counter that dips for a restart.
     for name, field, unit, help_text in _GAUGES:
