@@ -64,7 +64,8 @@ def add_flags(command: argparse.ArgumentParser) -> None:
         "--http",
         type=_address,
         metavar="[HOST:]PORT",
-        help="serve /health, /live and /metrics (default HOST: 127.0.0.1)",
+        help="serve /health, /live and /metrics (default HOST: 127.0.0.1; * is all"
+        " IPv4 and IPv6 addresses)",
     )
     command.add_argument(
         "--reload",

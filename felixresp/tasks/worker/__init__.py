@@ -8,6 +8,7 @@ docs/guides/running-workers.md is the guide.
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import sys
 import threading
@@ -17,6 +18,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from felixresp.system.extras import install_hint
+from felixresp.system.orphans import reap_orphans
 from felixresp.tasks.worker.options import Options, log, set_up_logging
 from felixresp.tasks.worker.status import StatusServer
 from felixresp.tasks.worker.supervisor import Supervisor
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
 
 _RELOAD_DRAIN_S = 1.0
+_REAP_S = 0.1
 
 
 def run(app: str, flags: Mapping[str, Any]) -> int:
@@ -59,6 +62,8 @@ class _Command:
             loop = asyncio.get_running_loop()
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.add_signal_handler(number, self._on_signal, number)
+        if os.getpid() == 1:
+            self._reap()
         if not (self._options.http and (metrics := self._metrics)):
             return await self._supervise()
         status = StatusServer(
@@ -70,7 +75,8 @@ class _Command:
         except OSError as error:
             log.error("cannot listen: give --http another address (%s)", error)
             return 1
-        log.info("serving HTTP on %s:%d", *listener.sockets[0].getsockname()[:2])
+        for address in sorted(each.getsockname()[:2] for each in listener.sockets):
+            log.info("serving HTTP on %s:%d", *address)
         with closing(listener):
             return await self._supervise()
 
@@ -86,6 +92,13 @@ class _Command:
             await self._changed.wait()
         await watching
         return 0
+
+    def _reap(self) -> None:
+        """Programs that tasks leave behind would stay as zombies. The pool's processes
+        are left to asyncio, which needs their exit statuses."""
+        processes = self._supervisor.pool.processes
+        reap_orphans(lambda pid: any(each.may_have_pid(pid) for each in processes))
+        asyncio.get_running_loop().call_later(_REAP_S, self._reap)
 
     def _on_signal(self, number: int) -> None:
         is_second = self._signals.is_second(number)

@@ -68,6 +68,10 @@ class Process:
     def resident_bytes(self) -> float:
         return self._activity.resident[0] if self.is_ready else 0
 
+    def may_have_pid(self, pid: int) -> bool:
+        """While it starts, its ID is not known yet."""
+        return self._process is None or self._process.pid == pid
+
     async def run(self) -> str:
         """Start it, and pass on its reports until it has ended. Return how it ended."""
         try:

@@ -23,7 +23,10 @@ class StatusServer:
         self._clients: list[asyncio.StreamWriter] = []
 
     async def listen(self, host: str, port: int) -> asyncio.Server:
-        return await asyncio.start_server(self._serve, host, port, limit=_REQUEST_BYTES)
+        """``*`` is all addresses of IPv4 and, if the system has it, of IPv6."""
+        return await asyncio.start_server(
+            self._serve, None if host == "*" else host, port, limit=_REQUEST_BYTES
+        )
 
     async def _serve(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
