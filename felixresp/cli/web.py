@@ -44,7 +44,14 @@ def run(argv: Sequence[str]) -> int:
             args.server = url
     server = args.server or _default_server()
     try:
-        serving.run(server, args.listen, args.port, args.public_url, args.metrics_match)
+        serving.run(
+            server,
+            args.listen,
+            args.port,
+            args.public_url,
+            args.metrics_match,
+            requires_sign_in=args.require_sign_in,
+        )
     except ValueError as error:
         return fail(str(error))
     except OSError as error:
@@ -84,7 +91,13 @@ def parser() -> argparse.ArgumentParser:
         "--listen",
         default="127.0.0.1",
         metavar="ADDRESS",
-        help="address to listen on (default: 127.0.0.1, local browsers only)",
+        help="address to listen on; * is all IPv4 and IPv6 addresses"
+        " (default: 127.0.0.1, local browsers only)",
+    )
+    command.add_argument(
+        "--require-sign-in",
+        action="store_true",
+        help="show nothing without a sign-in, even if the server has no password",
     )
     command.add_argument(
         "--port", type=int, default=8379, help="port to listen on (default: 8379)"

@@ -95,14 +95,24 @@ _CHANGES: Mapping[str, _PageBuilder] = {
 
 
 class Application:
-    def __init__(self, url: str, address: PublicURL, metrics_match: str = "") -> None:
+    def __init__(
+        self,
+        url: str,
+        address: PublicURL,
+        metrics_match: str = "",
+        *,
+        requires_sign_in: bool = False,
+    ) -> None:
         """A user name in ``url`` prefills the sign-in form. Raises ValueError for an
         invalid server URL."""
         server = ServerUrl.parse(url)
         if server.password:
             raise ValueError(_NO_PASSWORD)
         self._address = address
-        self._sessions = Sessions(lambda user, password: Backend(url, user, password))
+        self._sessions = Sessions(
+            lambda user, password: Backend(url, user, password),
+            requires_sign_in=requires_sign_in,
+        )
         self._responses = Responses(
             address.root, server.path or urlsplit(server.name).netloc
         )
@@ -117,6 +127,7 @@ class Application:
             app.router.add_get(f"{root}/{route}", self._page_handler(page))
         for route, apply in _CHANGES.items():
             app.router.add_post(f"{root}/{route}", partial(self._change, apply))
+        app.router.add_get("/live", _live)  # Probes do not go through the proxy.
         app.router.add_get(f"{root}/metrics", self._metrics.metrics)
         app.router.add_get(f"{root}/sign-in", self._login.show_form)
         app.router.add_post(f"{root}/sign-in", self._login.sign_in)
@@ -131,7 +142,7 @@ class Application:
         self, request: web.Request, handler: _Handler
     ) -> web.StreamResponse:
         host, origin = request.host, request.headers.get("Origin", "")
-        if not self._address.is_ours(host):
+        if not (self._address.is_ours(host) or self._allows_any_host(request.path)):
             text = "If this is the dashboard's address, start felixresp web with"
             code = f"--public-url http://{host}"
             return self._message(request, 403, "Unknown host name", text, code)
@@ -144,11 +155,18 @@ class Application:
         except web.HTTPClientError as error:
             return self._message(request, error.status, error.reason)
 
+    def _allows_any_host(self, path: str) -> bool:
+        """Prometheus may use a service's name. DNS rebinding can read nothing where
+        each request needs a password."""
+        is_metrics = path == f"{self._address.root}/metrics"
+        return path == "/live" or (is_metrics and self._sessions.requires_sign_in)
+
     def _page_handler(self, build_page: _PageBuilder) -> _Handler:
         async def handle(request: web.Request) -> web.StreamResponse:
             session = self._login.session(request)
             session.server.expire_connections()
             try:
+                self._sessions.admit(session)
                 query = read_values(request.raw_path.partition("?")[2])
                 result = await build_page(Visit(session, query))
             except SignedOut:
@@ -165,6 +183,7 @@ class Application:
         session = self._login.session(request)
         session.server.expire_connections()
         try:
+            self._sessions.admit(session)
             visit = Visit(session, await read_form(request))
             if not compare_digest(visit.text("token").encode(), session.token.encode()):
                 text = "Your session has changed. Go back and reload the page."
@@ -189,6 +208,10 @@ class Application:
 
     async def _close(self, _: web.Application) -> None:
         await self._sessions.close()
+
+
+async def _live(_: web.Request) -> web.Response:
+    return web.Response(text="ok\n")
 
 
 async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:

@@ -15,10 +15,20 @@ _LINE_BYTES = 64 * 1024  # URLs contain keys, which can be long.
 _SHUTDOWN_S = 3
 
 
-def run(server: str, listen: str, port: int, url: str, metrics_match: str) -> None:
+def run(
+    server: str,
+    listen: str,
+    port: int,
+    url: str,
+    metrics_match: str,
+    *,
+    requires_sign_in: bool,
+) -> None:
     """Raises ValueError for an invalid URL, and OSError if it cannot listen."""
     address = PublicURL.read(url) if url else PublicURL()
-    application = Application(server, address, metrics_match)
+    application = Application(
+        server, address, metrics_match, requires_sign_in=requires_sign_in
+    )
     asyncio.run(_serve(application, listen, port, address.root))
 
 
@@ -31,8 +41,8 @@ async def _serve(application: Application, listen: str, port: int, root: str) ->
     )
     await runner.setup()
     try:
-        await web.TCPSite(runner, listen, port).start()
-        host, real_port, *_ = runner.addresses[0]
+        await web.TCPSite(runner, None if listen == "*" else listen, port).start()
+        host, real_port, *_ = min(runner.addresses)
         url_host = f"[{host}]" if ":" in host else host
         print(f"the queues are on http://{url_host}:{real_port}{root}/", flush=True)
         stopped = asyncio.Event()

@@ -14,12 +14,13 @@ from felixresp.clock import SystemClock
 from felixresp.tools.display.formatting import age
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.rate_limit import LoginRateLimiter
-from felixresp.tools.web.access.sessions import AGE_S, Session, Sessions
+from felixresp.tools.web.access.sessions import AGE_S, NoPassword, Session, Sessions
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.responses import Responses
 from felixresp.tools.web.visit import Message, Page, read_values
 
 _WRONG_PASSWORD = "Wrong user name or password."
+_NO_PASSWORD = "This user cannot sign in until the server has a password."
 
 
 class Login:
@@ -69,6 +70,9 @@ class Login:
         refund = self._rate_limiter.begin(source)
         try:
             secret = await self._sessions.start(user, password)
+        except NoPassword:
+            refund()
+            return self._form(request, next_url, user, _NO_PASSWORD, 403)
         except SignedOut:
             return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
         except Unreachable:
@@ -92,6 +96,7 @@ class Login:
             self._client_address(request),
         )
         if header is None:
+            self._sessions.admit(self._sessions.visitor)
             self._sessions.visitor.server.expire_connections()
             yield self._sessions.visitor.server
             return
@@ -101,7 +106,7 @@ class Login:
         try:
             refund = self._rate_limiter.begin(source)
             try:
-                await server.authenticate()
+                await self._sessions.authenticate(server)
             except Unreachable:
                 refund()
                 raise

@@ -13,12 +13,16 @@ from collections.abc import Callable
 from typing import Protocol
 
 from felixresp.tools.web.access.lru import LRUCache
-from felixresp.tools.web.backend import Backend
+from felixresp.tools.web.backend import Backend, SignedOut
 
 AGE_S = 12 * 3600
 SESSIONS_MAX = 100
 ACTIONS_MAX = 4
 _CACHE_SIZE = 50
+
+
+class NoPassword(SignedOut):
+    """A sign-in is required, and the server would accept any password."""
 
 
 class Background(Protocol):
@@ -47,9 +51,12 @@ class Session:
 
 
 class Sessions:
-    def __init__(self, connect: Callable[[str, str], Backend]) -> None:
+    def __init__(
+        self, connect: Callable[[str, str], Backend], *, requires_sign_in: bool = False
+    ) -> None:
         """``connect`` takes a user name and a password, both empty for visitors."""
         self.connect = connect
+        self.requires_sign_in = requires_sign_in
         self._signed_in: LRUCache[Session] = LRUCache(SESSIONS_MAX)
         self._ending: set[asyncio.Task[None]] = set()
         self.visitor = Session(connect("", ""), "")
@@ -58,11 +65,27 @@ class Sessions:
         """Return the secret's session, or the one that anonymous visitors share."""
         return self._signed_in.use(secret) or self.visitor
 
+    def admit(self, session: Session) -> None:
+        """Raises SignedOut for a visitor who must sign in first."""
+        if self.requires_sign_in and session is self.visitor:
+            raise SignedOut
+
+    async def authenticate(self, server: Backend) -> None:
+        """Check a user's password. Raises SignedOut or Unreachable."""
+        await server.authenticate()
+        if self.requires_sign_in and server.url.user == "default":
+            self.visitor.server.expire_connections()
+            try:
+                await self.visitor.server.authenticate()
+            except SignedOut:
+                return
+            raise NoPassword
+
     async def start(self, user: str, password: str) -> str:
         """Sign in and return the session's secret. Raises SignedOut or Unreachable."""
         server = self.connect(user, password)
         try:
-            await server.authenticate()
+            await self.authenticate(server)
         except BaseException:
             await server.close()
             raise
