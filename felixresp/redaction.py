@@ -1,4 +1,4 @@
-"""Detect a password typed in the wrong place, before a message can quote it.
+"""Detect a password that is in the wrong place or ends in a newline.
 
 Paths, addresses and unknown names appear in the log. So a value that may contain a
 password is refused at startup, and such a name is left out of its error message.
@@ -27,10 +27,31 @@ _URL = re.compile(r"[^:]*://([^/?#]*)([^?#]*)\??([^#]*)(.*)", re.DOTALL)
 _HOST = re.compile(r"(\[[^]]*\]|[^:@]*)(:([0-9]{0,5}))?")
 _WRONG_SEPARATOR = re.compile(r"[; ]|%3a", re.IGNORECASE)
 _PORT_MAX = 65535
+_NEWLINE_IN_URL = re.compile(
+    r"://[^/?#:]*:[^/?#]*([\r\n]|%0[ad])@|[?&]password=[^&]*([\r\n]|%0[ad])(&|\Z)",
+    re.IGNORECASE,
+)
 
 
 def may_hold_password(text: str) -> bool:
     return any(found.search(text) for found in (_JOINED, _ASSIGNED, _CREDENTIALS))
+
+
+def ends_in_newline(password: str) -> bool:
+    """As when ``echo`` or an editor wrote the secret."""
+    return password.endswith(("\n", "\r"))
+
+
+def url_password_ends_in_newline(url: str) -> bool:
+    """It takes the text, because parsing a URL drops unescaped newlines."""
+    return _NEWLINE_IN_URL.search(url) is not None
+
+
+def newline_warning(source: str) -> str:
+    return (
+        f"the password in {source} ends in a newline; if that is a mistake, write the"
+        " secret with printf %s, not with echo"
+    )
 
 
 def is_plain_name(name: str) -> bool:

@@ -10,13 +10,14 @@ import asyncio
 import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from types import ModuleType
 from typing import Any
 
 import hiredis
 
 from felixresp.client.url import ServerUrl
+from felixresp.redaction import newline_warning, url_password_ends_in_newline
 from felixresp.system.extras import install_hint
 from felixresp.worker.failures import warn
 
@@ -240,6 +241,8 @@ def pool_options(url: str, module: ModuleType) -> dict[str, Any]:
     """Return the keyword arguments for a ConnectionPool of ``module``, which is
     redis.connection or redis.asyncio.connection."""
     ServerUrl.parse(url)  # Validate first: redis-py's errors quote the password.
+    if url_password_ends_in_newline(url):
+        _warn_of_newline()
     parsed: dict[str, Any] = dict(module.parse_url(url.strip()))
     connection_class = parsed.pop("connection_class", module.Connection)
     options = {
@@ -255,6 +258,11 @@ def pool_options(url: str, module: ModuleType) -> dict[str, Any]:
         "protocol": 2,
         "socket_timeout": POLL_S + (options.get("socket_timeout") or _TIMEOUT_S),
     }
+
+
+@cache  # Once, however many pools a process opens.
+def _warn_of_newline() -> None:
+    warn("%s", newline_warning("the URL"))
 
 
 def _is_known(connection_class: type[Any], name: str, value: object) -> bool:

@@ -21,6 +21,7 @@ from felixresp.commands.sharding.user_changes import new_version, note_common_se
 from felixresp.config import ALIASES, SETTINGS, InvalidSetting
 from felixresp.engine.groups.consumers.prefetch import update_all_deadlines
 from felixresp.protocol.reply import OK, Map, Reply
+from felixresp.redaction import ends_in_newline, newline_warning
 from felixresp.system.file_limit import raise_file_limit
 
 _CONSTANTS = {
@@ -101,6 +102,8 @@ def set_(ctx: Context, args: Args) -> Reply:
         ctx.keyspace.follow_settings(ctx.now_ms)
     if "requirepass" in values:
         ctx.server.users.require_password()
+        if ends_in_newline(values["requirepass"]):
+            ctx.keyspace.ledger.notices.append(newline_warning("requirepass"))
     ctx.server.statistics.read_settings()
     note_common_settings(ctx, values)
     return OK

@@ -31,6 +31,7 @@ from felixresp.commands.users.rules import (
 from felixresp.commands.users.user import DEFAULT_USER
 from felixresp.commands.users.users import BadUsersFile, LoggedRefusal, is_user_name
 from felixresp.protocol.reply import OK, Map, Reply, Set
+from felixresp.redaction import ends_in_newline, newline_warning
 
 _BITS = 256
 _BITS_MAX = 4096
@@ -128,6 +129,8 @@ def load(ctx: Context, _args: Args) -> Answer:
         raise unreadable_users_file(file, reason) from None
     except BadUsersFile as error:
         raise CommandError(b"ERR " + error.text) from None
+    if any(x.startswith(b">") and ends_in_newline(x.decode("latin-1")) for x in rules):
+        ctx.keyspace.ledger.notices.append(newline_warning("ACL SETUSER"))
     targets = [
         client
         for client in ctx.server.clients()
@@ -162,7 +165,8 @@ def setuser(ctx: Context, args: Args) -> Answer:
     if not is_user_name(name):
         raise CommandError(BAD_USER_NAME)
     try:
-        ctx.server.users.change(name, joined(args.rest()))
+        rules = joined(args.rest())
+        ctx.server.users.change(name, rules)
     except UnmatchedParenthesis as error:
         raise unmatched_parenthesis(error.start) from None
     except RuleError as error:

@@ -14,12 +14,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from copy import copy
 from dataclasses import replace
+from functools import cache
 from getpass import getpass
 from typing import Any
 
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.round_trips import RoundTrips, T, run_trips
 from felixresp.client.url import BadUrl, ServerUrl
+from felixresp.redaction import (
+    ends_in_newline,
+    newline_warning,
+    url_password_ends_in_newline,
+)
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 Arg = bytes | str | int
@@ -37,6 +43,11 @@ _NOT_RESP = "it speaks another protocol"
 _AUTH_ERRORS = "NOAUTH", "WRONGPASS"
 
 
+@cache  # Once, however many connections a tool opens.
+def _warn_of_newline(source: str) -> None:
+    print(f"felixresp: {newline_warning(source)}", file=sys.stderr)
+
+
 class Client:
     """A connection to one server. Methods raise FatalError if the server is
     unreachable; the next request reconnects."""
@@ -50,6 +61,10 @@ class Client:
         self.name = self.url.name
         self._variable = variable
         self._password = self.url.password or os.environ.get(variable) or None
+        if url_password_ends_in_newline(url):
+            _warn_of_newline("the URL")
+        elif ends_in_newline(self._password or ""):
+            _warn_of_newline(variable)
         self._connection: socket.socket | None = None
         self.ask_all([])
 
