@@ -29,6 +29,7 @@ from felixresp.log import (
     restart_process,
 )
 from felixresp.server.config_files.acl_file import UsersFileError
+from felixresp.server.failover.cut_off import CutOffWatch
 from felixresp.server.failover.relay import Relay
 from felixresp.server.net.addresses import (
     bind_addresses,
@@ -199,6 +200,8 @@ async def _choose_store(
             clients = raise_file_limit(2 * settings.maxclients) // 2
             relay = Relay(store, settings, clients, certificates)
             await relay.open(sockets)
+            if shard is None:  # A shard's supervisor does this.
+                CutOffWatch(store, relay, settings, certificates).start()
             try:
                 await _stand_by(store, port_in(sockets[0].getsockname()), relay)
             finally:

@@ -28,6 +28,7 @@ _CHUNK_BYTES = select.PIPE_BUF if hasattr(select, "PIPE_BUF") else 512
 
 
 RESTARTED: Final = "FELIXRESP_RESTARTED"  # Variable set by restart_process().
+RESTART_ENVIRONMENT: Final = {RESTARTED: "1"}  # All that it sets.
 _FILE_MODE = 0o640  # The log contains client addresses and key names.
 _HIDDEN: Final[Mapping[str, tuple[str, ...]]] = {
     "debug": (),
@@ -123,7 +124,7 @@ def restart_process(line: str) -> NoReturn:
         log_line(line)
         os._exit(0)
     log_line(f"{line}: starting anew")
-    os.environ[RESTARTED] = "1"
+    os.environ.update(RESTART_ENVIRONMENT.copy())  # A thread may add to it.
     # A handler would not survive the exec.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     os.execv(sys.executable, sys.orig_argv)

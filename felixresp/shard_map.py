@@ -78,6 +78,12 @@ class ShardMap:
         here = self.host, self.port + shard.id
         return any((first.host, first.port) == here for first in shard.processes[:1])
 
+    def host_of(self, shard: Shard, own_host: str) -> str:
+        """Where this node connects to the shard's first process. Its own announced
+        address may work only from outside, as behind NAT."""
+        host = shard.processes[0].host
+        return own_host if not host or self.is_local(shard) else host
+
 
 def parent_of(shard: int) -> int:
     """Shard K of N gives its upper half to shard K + N."""

@@ -19,7 +19,7 @@ from felixresp.router.operation import HOLD_S
 from felixresp.server.net.hosts import own_address
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.session import TLSSession
-from felixresp.shard_map import Process, Shard
+from felixresp.shard_map import Shard
 
 if TYPE_CHECKING:
     from felixresp.router.router import Router
@@ -125,7 +125,7 @@ class Dialer:
         shard, loop = router.shards.map.by_id[id_], router.loop
         if not shard.processes:
             return None
-        process = shard.processes[0]
+        host = router.shards.map.host_of(shard, self._own_host)
         timer: asyncio.TimerHandle
 
         def check() -> None:
@@ -138,7 +138,7 @@ class Dialer:
         timer = loop.call_later(_RETRY_S, check)
         try:
             async with asyncio.timeout(None) as timeout:
-                return await self._connect(process, opening)
+                return await self._connect(host, shard.processes[0].port, opening)
         except OSError:  # Includes TimeoutError.
             return None
         finally:
@@ -152,16 +152,16 @@ class Dialer:
         secret = self._router.secret
         return make_preamble(secret, client.address, kind, client.local_address, last)
 
-    async def _connect(self, process: Process, preamble: bytes) -> _Opened:
+    async def _connect(self, host: str, port: int, preamble: bytes) -> _Opened:
         """Raises OSError unless a greeting or an error comes: a standby, and a shard
         with other slots, close the connection."""
-        loop, host = self._router.loop, process.host or self._own_host
+        loop = self._router.loop
         with ExitStack() as stack:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
             sock = stack.enter_context(socket.socket(family))
             sock.setblocking(False)
             self._router.tune(sock)
-            await loop.sock_connect(sock, (host, process.port))
+            await loop.sock_connect(sock, (host, port))
             receive = partial(loop.sock_recv, sock, _CHUNK_BYTES)
             send = partial(loop.sock_sendall, sock)
             tls, greeting = None, b""

@@ -6,11 +6,12 @@ not rest on them: each shard's epoch decides who owns it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import TypeVar
 
 from felixresp.shard_map import Process, Shard, ShardMap
 from felixresp.shards.homes import rebalance
+from felixresp.shards.isolation import isolated_nodes
 from felixresp.storage.survey import Homes, Machine, Running, Survey, node_of
 
 _T = TypeVar("_T")
@@ -32,18 +33,24 @@ def homes_for(survey: Survey) -> Homes:
 
 
 def nodes_for(survey: Survey, shard: int) -> list[Machine]:
-    """The nodes for the primary and the standby. A dead node keeps its seat, so only
-    its own shards move, and they spread over the others."""
+    """The nodes for the primary and the standby."""
+    isolated = isolated_nodes(survey)
+    return [node for node in _candidates(survey, shard) if node not in isolated][:2]
+
+
+def _candidates(survey: Survey, shard: int) -> list[Machine]:
+    """The live nodes, the best first. A dead node keeps its seat, so only its own
+    shards move, and they spread over the others."""
     if shard in survey.homes:
         home = survey.homes[shard]
         names = *home, *_turned(sorted(survey.names.keys() - set(home)), shard)
-        return [node for name in names if (node := survey.names.get(name))][:2]
+        return [node for name in names if (node := survey.names.get(name))]
     seats = sorted(survey.machines)
     if not seats:
         return []
     round_, first = divmod(shard, len(seats))
     order = seats[first], *_turned(seats[first + 1 :] + seats[:first], round_)
-    return [node for node in order if survey.machines[node]][:2]
+    return [node for node in order if survey.machines[node]]
 
 
 def _turned(seats: list[_T], steps: int) -> list[_T]:
@@ -54,32 +61,51 @@ def _turned(seats: list[_T], steps: int) -> list[_T]:
 def wanted_here(survey: Survey, here: Machine) -> set[int]:
     """The shards that this node is to run, including those that a split is making."""
     ids = [shard.id for shard in (*survey.shards, *survey.clones)]
-    return {id_ for id_ in ids if here in nodes_for(survey, id_)}
+    return {id_ for id_ in ids if _runs_on(survey, id_, here)}
+
+
+def _runs_on(survey: Survey, shard: int, node: Machine) -> bool:
+    """An isolated node keeps standbys: they show when it answers again, and are better
+    than none."""
+    return node in _candidates(survey, shard)[:2] or node in nodes_for(survey, shard)
 
 
 def is_spare(survey: Survey, shard: int, here: Machine) -> bool:
     """Whether this node's standby can go: the shard runs on the nodes meant for it."""
-    nodes = nodes_for(survey, shard)
     if shard not in survey.running:  # It waits for a split, or the split was aborted.
         return shard not in wanted_here(survey, here)
-    alive = _alive(survey, shard)
+    if _runs_on(survey, shard, here):
+        return False
+    nodes, alive = nodes_for(survey, shard), _alive(survey, shard)
     has_other_primary = any(owns for node, owns in alive.items() if node != here)
-    return here not in nodes and set(nodes) <= set(alive) and has_other_primary
+    return set(nodes) <= set(alive) and has_other_primary
 
 
-def next_handover(survey: Survey, owned: Collection[int], here: Machine) -> int | None:
+def next_handover(
+    survey: Survey,
+    owned: Collection[int],
+    here: Machine,
+    has_answered: Callable[[int, Machine], bool],
+) -> int | None:
     """One of the ``owned`` shards that belongs on another node, which is ready for it.
 
     None begins until every shard is loaded on both its nodes: a handover leaves a shard
     without a standby for a moment, and a node that is still loading takes over slowly.
     """
+    isolated = isolated_nodes(survey)
+    if here in isolated:  # The others have answered each other, and their clients wait.
+        for shard in sorted(owned):
+            if _alive(survey, shard).keys() & nodes_for(survey, shard):
+                return shard
+        return None
     for each in survey.shards:
         if not _alive(survey, each.id).keys() >= set(nodes_for(survey, each.id)):
             return None
     for shard in sorted(owned):
         nodes, alive = nodes_for(survey, shard), _alive(survey, shard)
         # A spare standby of an earlier release would not give way to the right one.
-        if nodes and nodes[0] != here and set(alive) == {here, *nodes}:
+        is_due = alive.keys() - isolated == {here, *nodes}
+        if nodes and nodes[0] != here and is_due and has_answered(shard, nodes[0]):
             return shard
     return None
 

@@ -12,19 +12,25 @@ from typing import Final
 
 from felixresp.server.probe_socket import Reply
 from felixresp.shards.supervised import Role, Supervised
+from felixresp.storage.survey import Machine
 
 _POLL_S: Final = 0.02
 _PROBES_MAX: Final = 16  # The oldest gives way to a new one.
 
 
 class Readiness:
-    """``needed`` returns the processes that belong on this node."""
+    """``needed`` returns the processes that belong on this node, and ``unreached`` the
+    other nodes that have yet to answer it."""
 
     def __init__(
-        self, children: Mapping[Role, Supervised], needed: Callable[[], Sequence[Role]]
+        self,
+        children: Mapping[Role, Supervised],
+        needed: Callable[[], Sequence[Role]],
+        unreached: Callable[[], Sequence[Machine]],
     ) -> None:
         self._children = children
         self._needed = needed
+        self._unreached = unreached
         self._counted: set[Role] | None = None  # All, until the node has been ready.
         self._probes: list[asyncio.Task[None]] = []
 
@@ -34,9 +40,9 @@ class Readiness:
 
     def update(self) -> None:
         """Ask the children that the node waits for."""
-        if not (awaited := self._awaited()):
+        if not self._reasons():
             self._counted = set()
-        for role in awaited:
+        for role in self._awaited():
             if role in self._children:
                 self._children[role].ask()
 
@@ -65,7 +71,15 @@ class Readiness:
             if said != (names := ", ".join(child.name for child in silent)):
                 wait(said := names)
             await asyncio.sleep(_POLL_S)
-        reply(unready or "; ".join(map(self._reason, self._awaited())))
+        reply(unready or "; ".join(self._reasons()))
+
+    def _reasons(self) -> list[str]:
+        reasons = [self._reason(role) for role in self._awaited()]
+        if self._counted is None:
+            reasons += [
+                f"the node at {at} has not answered" for at in self._unreached()
+            ]
+        return reasons
 
     def _reason(self, role: Role) -> str:
         child = self._children.get(role)

@@ -65,6 +65,7 @@ class Supervised:
         self._has_reported = False
         self._sent = b""  # The map that it has.
         self._watchdog_s = self._alive_s = inf
+        self._heard_s = inf  # Its last message, or the request to stop.
         self._channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._file = open(file_in_memory(), "wb", buffering=0)  # noqa: SIM115
         with theirs:
@@ -104,7 +105,7 @@ class Supervised:
 
     def stop(self) -> None:
         if not self.asked_to_stop:
-            self.asked_to_stop = True
+            self.asked_to_stop, self._heard_s = True, seconds()
             self._process.send_signal(signal.SIGTERM)
 
     def send_map(self, message: bytes) -> None:
@@ -125,10 +126,15 @@ class Supervised:
             with suppress(OSError):
                 self._channel.send(ASK_FOR_LIFE)
 
-    def kill_if_hung(self) -> None:
-        """Do for the child what systemd's watchdog does for a single server."""
-        if seconds() - self._alive_s > self._watchdog_s:
-            self._alive_s = inf
+    def kill_if_hung(self, stop_silence_s: float) -> None:
+        """Do for the child what systemd's watchdog does for a single server. One that
+        is to stop may take any time, as long as it answers."""
+        is_hung = seconds() - self._alive_s > self._watchdog_s
+        if self.asked_to_stop:
+            self.ask()
+            is_hung |= seconds() - self._heard_s > stop_silence_s
+        if is_hung:
+            self._alive_s = self._heard_s = inf
             log_line(f"{self.name} hangs, and is killed", "error")
             self._process.send_signal(signal.SIGKILL)
 
@@ -143,6 +149,7 @@ class Supervised:
             if not message:
                 self._close()
                 self._wake()
+            self._heard_s = seconds()
             if not message.startswith(ALIVE.encode()):  # Its thread may send that.
                 self._alive_s, self._has_reported = seconds(), True
             for line in message.decode().split("\n"):

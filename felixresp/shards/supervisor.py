@@ -23,12 +23,15 @@ from felixresp.config import SETTINGS, InvalidSetting, Settings
 from felixresp.log import LogHandler, log_line, reopen_log
 from felixresp.server.config_files.settings_file import BadFile
 from felixresp.server.config_files.settings_rewrite import take_saved
+from felixresp.server.failover.peer_checks import PeerChecks
 from felixresp.server.net.addresses import bind_addresses, unlink_unix_socket
 from felixresp.server.net.event_loop import backlog
 from felixresp.server.net.hosts import hosts
 from felixresp.server.probe_socket import Reply, answer_probes
+from felixresp.server.tls.certificates import Certificates
 from felixresp.shards import placement
 from felixresp.shards.child import DATA_UNUSABLE, encode_launch, encode_map
+from felixresp.shards.reachability import Reachability
 from felixresp.shards.readiness import Readiness
 from felixresp.shards.start_checks import check_ports
 from felixresp.shards.supervised import Role, Supervised
@@ -47,6 +50,7 @@ _HANDOVER_S: Final = 1.0  # New standbys wait so long for those of a node that l
 _SUCCESSOR_S: Final = 4.0  # At a stop, a primary waits so long for a standby to start.
 _NAME_S: Final = 4.0  # A killed node's name is free after 3 s and its extra lease.
 _LEAVE_S: Final = 0.5
+_HUNG_STOP: Final = 3  # Times hung-primary-ms: less than service managers wait.
 _SAVE_TRIES: Final = 3
 # A child that ends sooner after its start is restarted with a growing delay.
 _STEADY_S: Final = 10.0
@@ -167,8 +171,13 @@ class Supervisor:
         self._children: dict[Role, Supervised] = {}
         self._delays: dict[Role, tuple[float, float]] = {}  # The length, and the end.
         self._unusable: set[int] = set()  # Shards that have failed for their data.
-        self.readiness = Readiness(self._children, self._needed)
         self._woken = asyncio.Event()
+        needs_tls = settings.tls_port and settings.store
+        self._certificates = Certificates(settings) if needs_tls else None
+        self._reachability = reachability = Reachability(
+            PeerChecks(self._certificates), here, survey, self._woken.set
+        )
+        self.readiness = Readiness(self._children, self._needed, reachability.awaited)
         self._is_settled = True
         self._ready = self._stopping = False
         self._stopped_s = 0.0
@@ -185,6 +194,7 @@ class Supervisor:
         loop.add_signal_handler(signal.SIGCHLD, self._woken.set)
         async with asyncio.TaskGroup() as tasks:
             surveying = tasks.create_task(self._keep_surveying())
+            checking = tasks.create_task(self._reachability.run())
             while self._children or not self._stopping:
                 self._step()
                 if not (self._ready or self._stopping) and self._all_are_ready():
@@ -195,6 +205,7 @@ class Supervisor:
                     await asyncio.wait_for(self._woken.wait(), _SURVEY_S)
                 self._woken.clear()
             surveying.cancel()
+            checking.cancel()
         # A quick stop falls between two surveys, and would hold the name for a lease.
         with suppress(StoreError, TimeoutError):
             async with asyncio.timeout(_LEAVE_S):
@@ -217,6 +228,8 @@ class Supervisor:
 
     def _on_sighup(self) -> None:
         reopen_log()
+        if self._certificates is not None:
+            self._certificates.reload(self._settings)
         for child in self._children.values():
             child.hang_up()
 
@@ -249,6 +262,9 @@ class Supervisor:
         if is_settled := self._settled_s <= now_s:
             survey = await _update_homes(self._stored, survey)
         self._survey, self._surveyed_s, self._is_settled = survey, now_s, is_settled
+        self._reachability.follow(survey)
+        if unreachable := self._reachability.unreachable():
+            await self._stored.report_unreachable(self._here, unreachable)
         reports = {}
         for id_, child in self._shards().items():
             if child.report is not None:
@@ -266,7 +282,7 @@ class Supervisor:
                 del self._children[role]
                 self._note_end(role, child, status)
             else:
-                child.kill_if_hung()
+                child.kill_if_hung(_HUNG_STOP * self._settings.hung_primary_ms / 1000)
                 if role[0] == "shard" and child.ready:
                     self._unusable.discard(role[1])
             if child.saved is not None:
@@ -354,7 +370,9 @@ class Supervisor:
                 child.stop()
         if not any(child.asked_to_stop for child in shards.values()):
             owned = [id_ for id_, child in shards.items() if child.owns]
-            if (leaving := placement.next_handover(survey, owned, here)) is not None:
+            has_answered = self._reachability.has_answered
+            leaving = placement.next_handover(survey, owned, here, has_answered)
+            if leaving is not None:
                 log_line(f"shard {leaving} is handed over to its own node", "info")
                 shards[leaving].stop()
 

@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from typing import NamedTuple
 
 from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.storage.checkpoint.checkpointer import Checkpointer
+from felixresp.storage.formats.records import State
 
 # Kept among the settings, by shards only: see server/bus/user_sync.py.
 USERS_VERSION = b"users version"
@@ -29,6 +31,7 @@ class Peer(NamedTuple):
 
     id: str
     host: str
+    port: int
     redirect_port: int
     sentinel_port: int
 
@@ -102,10 +105,15 @@ class SharedStore(ABC):
     def retire(self) -> Awaitable[None]:
         """Wait until a standby is ready for failover, or none will be soon."""
 
+    @property
     @abstractmethod
-    def backup_chunks(self) -> Generator[bytes | None]:
+    def checkpointer(self) -> Checkpointer:
+        """That of the open keyspace."""
+
+    @abstractmethod
+    def backup_chunks(self, state: State | None = None) -> Generator[bytes | None]:
         """Yield the last checkpoint as a backup file, and None while the next chunk is
-        not there yet. Raises StoreError."""
+        not there yet. Raises StoreError, also if it is not the one with ``state``."""
 
     @abstractmethod
     def load_settings(self) -> Mapping[bytes, SharedSettings]:

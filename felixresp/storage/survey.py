@@ -23,6 +23,9 @@ class Machine(NamedTuple):
     host: str
     port: int
 
+    def __str__(self) -> str:
+        return f"{self.host}:{self.port}"
+
 
 def node_of(process: Process, shard: int) -> Machine:
     return Machine(process.host, process.port - shard)
@@ -56,6 +59,18 @@ class Survey(NamedTuple):
     # The nodes with a name, and the address of each one that is alive.
     names: Mapping[str, Machine | None] = MappingProxyType({})
     homes: Homes = MappingProxyType({})
+    # Pairs of live nodes, of which the first gets no answer from the second.
+    unreachable: Sequence[tuple[Machine, Machine]] = ()
+    stale: Sequence[int] = ()  # Shards whose PostgreSQL has not answered lately.
+
+    def owners(self) -> set[Machine]:
+        """The nodes with a live primary."""
+        return {
+            node_of(each.process, shard)
+            for shard, running in self.running.items()
+            for each in running
+            if each.owns and not each.silent
+        }
 
     def unnamed(self) -> list[Machine]:
         """The live nodes without a name, as all of earlier releases are."""
@@ -86,6 +101,10 @@ class StoredMap(Protocol):
 
     async def save_homes(self, old: Homes, new: Homes) -> None:
         """Unless another node has changed them meanwhile."""
+        ...
+
+    async def report_unreachable(self, here: Machine, peers: Sequence[Machine]) -> None:
+        """For the surveys of the next few seconds."""
         ...
 
     async def survey(self) -> Survey: ...

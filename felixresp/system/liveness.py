@@ -23,6 +23,7 @@ class _State:
     loop: asyncio.AbstractEventLoop | None = None
     blocked_until_s = 0.0
     unready: Callable[[], str] = staticmethod(lambda: STARTING)
+    fault = ""
 
 
 def watch_loop() -> None:
@@ -33,6 +34,13 @@ def watch_loop() -> None:
 def set_unready(reason: str | Callable[[], str]) -> None:
     """Why this process is not ready; empty if it is. Any thread may call a function."""
     _State.unready = reason if callable(reason) else lambda: reason
+
+
+def set_fault(reason: str) -> bool:
+    """Why clients are better off at another server; empty if they are not. Returns
+    whether a fault has begun or ended."""
+    before, _State.fault = _State.fault, reason
+    return bool(before) != bool(reason)
 
 
 def when_alive(answer: Callable[[str], object]) -> None:
@@ -48,7 +56,7 @@ def when_alive(answer: Callable[[str], object]) -> None:
 def note_alive() -> None:
     with suppress(IndexError):  # Another thread was first.
         while _waiting:
-            _waiting.popleft()(_State.unready())
+            _waiting.popleft()(_State.unready() or _State.fault)
 
 
 @contextmanager

@@ -50,6 +50,13 @@ class Network:
         self._ip(SWITCH, f"link set port{machine} master eth0")
 
     @contextmanager
+    def without_route(self, machine, other):
+        """Only the link between these two is broken."""
+        self._ip(machine, f"route add blackhole {address_of(other)}")
+        yield
+        self._ip(machine, f"route del blackhole {address_of(other)}")
+
+    @contextmanager
     def on(self, machine):
         """This thread's new sockets and processes are that machine's. Start servers
         with ``fork=False``: the fork server is in the host's network."""

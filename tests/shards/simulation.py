@@ -26,6 +26,7 @@ class Cluster:
         self.machines, self.names, self.homes = {}, {}, {}
         self.loaded = {id_: {} for id_ in range(shards)}  # By node: whether it has.
         self.owners = {}
+        self.unreachable = []
         self.moves = self.loads = 0
         self.unserved = 0  # Stops of a primary whose shard had no loaded standby.
         for label in labels:
@@ -48,7 +49,7 @@ class Cluster:
             for id_, nodes in self.loaded.items()
         }
         fields = self.shards, running, dict(self.machines), (), ()
-        return Survey(*fields, dict(self.names), self.homes)
+        return Survey(*fields, dict(self.names), self.homes, self.unreachable)
 
     def start(self, label, address=None, *, named=True):
         """Returns when the node is ready."""
@@ -135,7 +136,8 @@ class Cluster:
                 self.loaded[id_][here] = True
                 if id_ not in self.owners:
                     self._elect(id_)
-        if (leaving := placement.next_handover(survey, owned, here)) is not None:
+        leaving = placement.next_handover(survey, owned, here, lambda *_: True)
+        if leaving is not None:
             self._end(leaving, here)
         for id_ in placement.wanted_here(survey, here).difference(mine):
             self.loaded[id_][here] = False

@@ -5,6 +5,7 @@ from contextlib import ExitStack, suppress
 import pytest
 from redis.exceptions import TimeoutError as NoReply
 
+from tests.cli.test_probes import why_not
 from tests.shards.network import SUBNET, SWITCH, Network, address_of
 from tests.shards.nodes import Node, key_in
 from tests.support.needs import needs
@@ -64,6 +65,10 @@ class Cluster:
             for stream, ids in self.acknowledged.items():
                 ids.add(self.call(machine, "XADD", stream, "*", "from", machine))
 
+    def why_unready(self, machine):
+        with self.network.on(machine):
+            return why_not("--ready", self.nodes[machine].url)
+
     def owner(self):
         ((host,),) = until(lambda: query(self.url, OWNER))
         return next(machine for machine in MACHINES if address_of(machine) == host)
@@ -104,7 +109,11 @@ def test_a_node_that_is_cut_off_serves_nothing_and_loses_nothing(cluster):
             assert cluster.attempt(isolated, *words, port=port, timeout_s=0.5) is None
     assert cluster.call(others[1], "GET", KEY) == b"after"
 
+    until(lambda: "cut off from PostgreSQL" in cluster.why_unready(isolated))
+    until(lambda: not any(map(cluster.why_unready, others)))
+
     cluster.network.join(isolated)
+    until(lambda: not cluster.why_unready(isolated))
     cluster.produce(*MACHINES)
     for machine in MACHINES:
         # The router may have held the unanswered SET until now.
@@ -113,3 +122,20 @@ def test_a_node_that_is_cut_off_serves_nothing_and_loses_nothing(cluster):
             stored = cluster.call(machine, "XRANGE", stream, "-", "+")
             assert ids <= {id_ for id_, _ in stored}
     until(lambda: (address_of(isolated),) in query(cluster.url, RUNNING))
+
+
+@pytest.mark.slow
+@needs("network namespaces", "initdb")
+def test_a_node_that_reaches_only_postgresql_gives_up_its_shards(cluster):
+    network = cluster.network
+    cluster.produce(*MACHINES)
+    assert cluster.owner() == 1
+
+    with network.without_route(1, 2), network.without_route(1, 3):
+        until(lambda: "cannot reach" in cluster.why_unready(1))
+        cluster.produce(2, 3)
+        assert cluster.owner() != 1
+        until(lambda: not any(map(cluster.why_unready, (2, 3))))
+
+    until(lambda: not cluster.why_unready(1) and cluster.owner() == 1)
+    cluster.produce(*MACHINES)

@@ -88,7 +88,8 @@ def test_a_node_runs_the_shard_that_a_split_is_making():
     ],
 )
 def test_a_shard_is_handed_to_its_own_node_when_that_is_safe(shards, leaving):
-    assert next_handover(survey(*shards), [0, 1], B) == leaving
+    assert next_handover(survey(*shards), [0, 1], B, lambda *_: True) == leaving
+    assert next_handover(survey(*shards), [0, 1], B, lambda *_: False) is None
 
 
 @pytest.mark.parametrize(

@@ -150,6 +150,8 @@ def _warnings(
                 f"the node at {host}:{port} has no --node-name, so placement follows"
                 " addresses"
             )
+    for node, peer in sorted(survey.unreachable):
+        yield f"the node at {node} cannot reach the one at {peer}"
     by_digest: dict[str, list[int]] = {}
     for row in rows:
         if row.owner and row.shard in reports:

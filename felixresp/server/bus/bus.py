@@ -124,7 +124,8 @@ class Bus:
                 )
             address = None
             for first in shard.processes[:1]:
-                address = first.host or own_address(server.settings.bind), first.port
+                host = own.map.host_of(shard, own_address(server.settings.bind))
+                address = host, first.port
             self._links[shard.id].follow(address)
         server.channels.has_other_shards = bool(self._links)
         self._note_event_interest()

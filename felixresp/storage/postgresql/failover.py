@@ -184,7 +184,7 @@ class Election:
 
     def announce(self, host: str, *ports: int) -> None:
         """Others reach this server there; without a host, where PostgreSQL sees it. The
-        ports are the plain one, and those that a ``Peer`` has."""
+        ports are those that a ``Peer`` has."""
         self._endpoint = host or None, *ports
 
     async def wait(
@@ -328,7 +328,7 @@ class Election:
     async def _read_nodes(self, link: Link) -> dict[str, _Node]:
         nodes = {row[0]: _Node(*row) for row in await link.fetch(_NODES)}
         self.peers = [
-            Peer(node.id, node.host, node.redirect_port, node.sentinel_port)
+            Peer(node.id, node.host, node.port, node.redirect_port, node.sentinel_port)
             for node in self._live_others(nodes)
         ]
         return nodes

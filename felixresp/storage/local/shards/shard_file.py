@@ -278,6 +278,9 @@ class ShardFile:
     async def save_homes(self, old: Homes, new: Homes) -> None:
         """The only node runs all shards."""
 
+    async def report_unreachable(self, here: Machine, peers: Sequence[Machine]) -> None:
+        """There are no other nodes."""
+
     async def survey(self) -> Survey:
         shards = self._shards = self._shards or read_shards(self._directory)
         if self._here is None:

@@ -7,8 +7,10 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from math import inf
 from typing import Any, Final
 
+from felixresp.clock import seconds
 from felixresp.shard_map import Process, Shard, even_shards
 from felixresp.storage.base import Misplaced, StoreError, Unfinished
 from felixresp.storage.postgresql.connection.connecting import (
@@ -34,6 +36,10 @@ from felixresp.storage.postgresql.shards.shard_identity import (
     write_identity,
 )
 from felixresp.storage.postgresql.shards.split_locks import SPLITTING, is_free
+from felixresp.storage.postgresql.shards.unreachable_table import (
+    read_unreachable,
+    report_unreachable,
+)
 from felixresp.storage.shared import Slots
 from felixresp.storage.survey import Homes, Machine, NameTaken, Report, Running, Survey
 
@@ -45,6 +51,7 @@ _START_S: Final = 15.0
 # A survey waits this long for another PostgreSQL: a node's, and a tool's only one.
 _OTHER_PLACE_S: Final = 0.1
 _TOOL_S: Final = 5.0
+_STALE_S: Final = 1.0
 
 _CONNECTION_LIMITS: Final = """
 select current_setting('max_connections')::int, sum(setting::int) from pg_settings
@@ -296,6 +303,11 @@ class ShardTable:
             await self._connect()
             await self._link.execute(_SAVE_HOMES, json.dumps(old), json.dumps(new))
 
+    async def report_unreachable(self, here: Machine, peers: Sequence[Machine]) -> None:
+        with self._errors():
+            await self._connect()
+            await report_unreachable(self._link, here, peers)
+
     async def _connect(self) -> None:
         """Nothing that is written here needs to wait for a disk or a standby."""
         if not self._link.connected:
@@ -321,15 +333,13 @@ class ShardTable:
             stored = await self._link.fetch(_HOMES) if has_names else []
             shards = [Shard(*row[:4]) for row in rows]
             running = await self._read_running(shards)
+            unreachable = await read_unreachable(self._link)
         self._link.succeeded()
+        machines = {Machine(*at): alive for name, *at, alive in nodes if not name}
         return Survey(
             shards,
             running,
-            {
-                Machine(host, port): alive
-                for name, host, port, alive in nodes
-                if not name
-            },
+            machines,
             [Shard(row[4], 0, -1, row[5]) for row in rows if row[4]],
             [row[0] for row in rows if row[4] and row[6]],
             {
@@ -342,6 +352,8 @@ class ShardTable:
                 for (text,) in stored
                 for id_, home in json.loads(text).items()
             },
+            [pair for pair in unreachable if all(map(machines.get, pair))],
+            [shard.id for shard in shards if self._places[shard.place].is_stale],
         )
 
     async def _read_running(self, shards: Sequence[Shard]) -> dict[int, list[Running]]:
@@ -401,11 +413,16 @@ class _Place:
     def __init__(self, link: Link) -> None:
         self.rows: list[Any] = []
         self._link = link
+        self._read_s = -inf
         self._reading: asyncio.Task[None] | None = None
         self._right: set[int] = set()  # The shards whose schemas have been checked.
 
     def unchecked(self, ids: Sequence[int]) -> list[int]:
         return [] if self._is_reading else [i for i in ids if i not in self._right]
+
+    @property
+    def is_stale(self) -> bool:
+        return seconds() > self._read_s + _STALE_S
 
     @property
     def _is_reading(self) -> bool:
@@ -426,7 +443,7 @@ class _Place:
         primaries = [row[1] for row in self.rows if row[5]]
         query = "union all".join(parts)
         self.rows = await self._link.fetch(query, primaries) if parts else []
-        self._right = right
+        self._right, self._read_s = right, seconds()
 
     async def read_in_background(
         self, ids: Sequence[int], unchecked: Sequence[ExpectedShard], wait_s: float

@@ -1,0 +1,78 @@
+"""Fail ``ping --ready`` while this server cannot serve clients and another one can.
+
+This is for a primary or standby without shards. It has a thread of its own, because a
+primary's event loop may be blocked while it waits for PostgreSQL.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+from threading import Thread
+from typing import Final
+
+from felixresp.clock import boot_seconds
+from felixresp.config import Settings
+from felixresp.log import RESTART_ENVIRONMENT
+from felixresp.server.failover.peer_checks import Address, PeerChecks, report_fault
+from felixresp.server.failover.relay import Relay
+from felixresp.server.tls.certificates import Certificates
+from felixresp.storage.shared import SharedStore
+
+# A variable: after a restart in place, PostgreSQL may not be there to name the peers.
+_PEERS: Final = "FELIXRESP_PEERS"
+_CHECK_S: Final = 0.5
+_GRACE_S: Final = 3.0  # For a reconnect, or beyond the lease for a failover.
+
+
+class CutOffWatch:
+    def __init__(
+        self,
+        store: SharedStore,
+        relay: Relay,
+        settings: Settings,
+        certificates: Certificates | None,
+    ) -> None:
+        self._store = store
+        self._relay = relay
+        self._settings = settings
+        self._checks = PeerChecks(certificates)
+        inherited = json.loads(os.environ.get(_PEERS, "[]"))
+        self._peers: list[Address] = [(host, port) for host, port in inherited]
+        self._had_lease_s = self._reached_s = boot_seconds()
+
+    def start(self) -> None:
+        """It runs until the process ends."""
+        watch = self._keep_checking()
+        Thread(target=asyncio.run, args=[watch], name="peers", daemon=True).start()
+
+    async def _keep_checking(self) -> None:
+        fault = ""
+        while True:
+            await asyncio.sleep(_CHECK_S)
+            if lease_until_s := self._store.lease_until_s:
+                self._peers = [(peer.host, peer.port) for peer in self._store.peers]
+                RESTART_ENVIRONMENT[_PEERS] = json.dumps(self._peers)
+            if boot_seconds() <= lease_until_s:
+                self._had_lease_s = boot_seconds()
+                fault = await self._why_primary_is_unreachable()
+            elif boot_seconds() > self._had_lease_s + _GRACE_S and self._peers:
+                own = filter(None, [self._relay.primary])
+                fault = await self._checks.why_cut_off(own, self._peers, fault)
+                self._reached_s = boot_seconds()
+            report_fault(fault)
+
+    async def _why_primary_is_unreachable(self) -> str:
+        """A primary that outlasts its lease is alive, so the fault is on the way."""
+        relay = self._relay
+        primary = relay.primary
+        if primary is None or primary == relay.reached:
+            self._reached_s = boot_seconds()
+            return ""
+        if await self._checks.accepts(primary):
+            relay.reached, self._reached_s = primary, boot_seconds()
+        patience_s = self._settings.primary_lease_ms / 1000 + _GRACE_S
+        if boot_seconds() < self._reached_s + patience_s:
+            return ""
+        return f"it cannot reach the primary at {primary.host}:{primary.port}"

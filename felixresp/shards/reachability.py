@@ -1,0 +1,192 @@
+"""Which other nodes answer this one at their announced addresses, and whether this
+node's clients are worse off than theirs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from itertools import compress, starmap
+from math import inf
+from typing import Final
+
+from felixresp.clock import seconds
+from felixresp.log import log_line
+from felixresp.server.failover.peer_checks import Address, PeerChecks, report_fault
+from felixresp.shards import placement
+from felixresp.shards.isolation import isolated_nodes
+from felixresp.storage.survey import Machine, Running, Survey, node_of
+
+_TICK_S: Final = 0.1
+_CHECK_S: Final = 1.0
+_UNREACHABLE_S: Final = 3.0  # By then a node that has failed counts as dead.
+_FORGET_S: Final = 30.0  # A node without a process cannot be asked again.
+_FIRST_ANSWER_S: Final = 15.0  # Enough to isolate a node, and to move its shards.
+_STALE_S: Final = 3.0  # A survey may be this old because of a reconnect.
+
+
+class _Peer:
+    def __init__(self) -> None:
+        self.joined_s = self.asked_s = seconds()
+        self.failing_since_s = inf
+        self.has_answered = self.is_unreachable = False
+
+
+class Reachability:
+    """``wake`` is called when a successor has answered."""
+
+    def __init__(
+        self,
+        checks: PeerChecks,
+        here: Machine,
+        survey: Survey,
+        wake: Callable[[], object],
+    ) -> None:
+        self._checks = checks
+        self._here = here
+        self._wake = wake
+        self._peers: dict[Machine, _Peer] = {}
+        self._fresh_s: dict[int, float] = {}  # By shard: its last survey.
+        self._cut_off: dict[int, str] = {}  # By shard: why.
+        self._successors: set[Address] = set()  # Those that are to be asked.
+        self._answered_s: dict[Address, float] = {}  # Of successors.
+        self.follow(survey)
+
+    def follow(self, survey: Survey) -> None:
+        self._survey, now_s = survey, seconds()
+        self._fresh_s = {
+            id_: self._fresh_s.get(id_, now_s) if id_ in survey.stale else now_s
+            for id_ in survey.running
+        }
+        self._peers = {
+            node: self._peers.get(node) or _Peer()
+            for node, is_alive in survey.machines.items()
+            if is_alive and node != self._here
+        }
+
+    def unreachable(self) -> list[Machine]:
+        return [node for node, peer in self._peers.items() if peer.is_unreachable]
+
+    def awaited(self) -> list[Machine]:
+        """The nodes with a primary that a new node has to reach before it is ready."""
+        owners = self._survey.owners()
+        return [
+            node
+            for node, peer in self._peers.items()
+            if node in owners
+            and not peer.has_answered
+            and seconds() < peer.joined_s + _FIRST_ANSWER_S
+        ]
+
+    def has_answered(self, shard: int, node: Machine) -> bool:
+        """Whether that node's standby has just answered. If not, it is asked."""
+        address = node.host, node.port + shard
+        if seconds() < self._answered_s.get(address, -inf) + _CHECK_S:
+            return True
+        self._successors.add(address)
+        return False
+
+    async def run(self) -> None:
+        await asyncio.gather(
+            self._keep_asking_peers(),
+            self._keep_asking_successors(),
+            self._keep_judging(),
+        )
+
+    # --- other nodes
+
+    async def _keep_asking_peers(self) -> None:
+        while True:
+            await asyncio.gather(*starmap(self._ask_peer, self._peers.items()))
+            await asyncio.sleep(_TICK_S if self.awaited() else _CHECK_S)
+
+    async def _ask_peer(self, node: Machine, peer: _Peer) -> None:
+        began_s = seconds()
+        processes = [
+            each
+            for id_, running in self._survey.running.items()
+            for each in running
+            if node_of(each.process, id_) == node
+            and not (each.silent or self._is_stale(id_))
+        ]
+        if not processes:
+            if not peer.is_unreachable or began_s > peer.asked_s + _FORGET_S:
+                peer.failing_since_s, peer.is_unreachable = inf, False
+            return
+        peer.asked_s = began_s
+        if await self._any_answers(processes):
+            if peer.is_unreachable:
+                log_line(f"the node at {node} answers again", "info")
+            peer.failing_since_s = inf
+            peer.has_answered, peer.is_unreachable = True, False
+            return
+        peer.failing_since_s = min(peer.failing_since_s, began_s)
+        if began_s > peer.failing_since_s + _UNREACHABLE_S and not peer.is_unreachable:
+            peer.is_unreachable = True
+            log_line(
+                f"the node at {node} is alive, but does not answer there: check its"
+                " --announce-ip and --bind, and that its shards' ports are open"
+            )
+
+    async def _any_answers(self, processes: Sequence[Running]) -> bool:
+        """Usually one standby is all that is asked."""
+        first, *others = sorted(processes, key=lambda each: each.owns)
+        if await self._answers(first):
+            return True
+        return any(await asyncio.gather(*map(self._answers, others)))
+
+    async def _answers(self, running: Running) -> bool:
+        """A primary may be busy with a long command."""
+        check = self._checks.accepts if running.owns else self._checks.answers
+        return await check((running.process.host, running.process.port))
+
+    # --- handovers
+
+    async def _keep_asking_successors(self) -> None:
+        silent: set[Address] = set()
+        while True:
+            await asyncio.sleep(_CHECK_S if silent else _TICK_S)
+            asked, self._successors = list(self._successors), set()
+            if not asked:
+                silent = set()
+                continue
+            answers = await asyncio.gather(*map(self._checks.answers, asked))
+            self._answered_s = dict.fromkeys(compress(asked, answers), seconds())
+            before, silent = silent, set(asked).difference(self._answered_s)
+            for host, port in silent - before:
+                log_line(f"no shard is handed to {host}:{port} until it answers there")
+            self._wake()
+
+    # --- this node
+
+    async def _keep_judging(self) -> None:
+        while True:
+            await asyncio.sleep(_CHECK_S / 2)
+            stale = [id_ for id_ in sorted(self._fresh_s) if self._is_stale(id_)]
+            survey = self._survey
+            found = await asyncio.gather(*(self._why_cut_off(survey, i) for i in stale))
+            self._cut_off = dict(zip(stale, found, strict=True))
+            report_fault(next(filter(None, found), "") or self._why_isolated())
+
+    def _is_stale(self, shard: int) -> bool:
+        return seconds() > self._fresh_s[shard] + _STALE_S
+
+    async def _why_cut_off(self, survey: Survey, id_: int) -> str:
+        """Without news of a failover, the routers go on asking the old primary."""
+        others = [(host, port + id_) for host, port in self._peers]
+        if not others:
+            return ""
+        listed = placement.map_of(survey, self._here).by_id[id_].processes[:1]
+        own = [(process.host, process.port) for process in listed]
+        own.append((self._here.host, self._here.port + id_))
+        return await self._checks.why_cut_off(own, others, self._cut_off.get(id_, ""))
+
+    def _why_isolated(self) -> str:
+        """While it has a primary and reaches all others, no node serves more."""
+        survey, here = self._survey, self._here
+        if here not in isolated_nodes(survey):
+            return ""
+        owners = survey.owners()
+        if here in owners and owners.isdisjoint(self.unreachable()):
+            return ""
+        node, peer = min(pair for pair in survey.unreachable if here in pair)
+        return f"the node at {node} cannot reach the one at {peer}"

@@ -1,0 +1,133 @@
+"""A server with a network fault of its own is not ready; a shared fault fails none."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from felixresp.server.failover.peer_checks import PeerChecks
+from tests.cli.test_probes import why_not
+from tests.shards.nodes import Node, key_in, owners, shards_list
+from tests.storage.postgresql.proxy import Proxy
+from tests.support.postgresql import store_flags
+from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.waiting import until
+from tests.support.wire import Lost, Refused, Wire
+
+pytestmark = pytest.mark.slow
+UNREACHABLE = f"--bind={HOST}", "--announce-ip=127.0.0.2"
+
+
+@pytest.fixture
+def stack():
+    with ExitStack() as stack:
+        yield stack
+
+
+def unready(server):
+    return why_not("--ready", server.url)
+
+
+def serves(server):
+    with suppress(*Lost, Refused), Wire(server.port) as wire:
+        return all(wire.call("INCR", key_in(shard, 2)) for shard in (0, 1))
+    return False
+
+
+def cut(proxy):
+    proxy.partitioned = True
+    proxy.silence_all()
+
+
+@pytest.mark.parametrize("shards", [0, 2])
+def test_only_an_outage_of_its_own_fails_the_probe(
+    shards, stack, postgres, database, tmp_path
+):
+    def start(proxy):
+        url, flag = proxy.url(database), "--requirepass=secret"
+        if shards:
+            return stack.enter_context(Node(tmp_path, shards, url, flags=[flag]))
+        server = ServerProcess.start(tmp_path, *store_flags(url), flag)
+        stack.callback(server.kill)
+        return server
+
+    proxies = [stack.enter_context(Proxy(postgres.port)) for _ in range(2)]
+    first, second = map(start, proxies)
+    until(lambda: not (unready(first) or unready(second)))
+    if shards:
+        until(lambda: len({p - i for i, p in enumerate(owners(database)) if p}) == 2)
+
+    for proxy in proxies:
+        cut(proxy)
+    until(lambda: why_not("--url", first.url, 1).startswith("no reply"))
+    assert why_not("--url", first.url, 7)  # By its end, both have asked the other.
+    assert (unready(first), unready(second)) == ("", "")
+
+    proxies[1].partitioned = False
+    until(lambda: "it is cut off from PostgreSQL, and" in unready(first))
+    assert not why_not("--live", first.url)
+    until(lambda: not unready(second))
+
+    proxies[0].partitioned = False
+    until(lambda: not unready(first))
+
+
+def test_a_node_that_nobody_reaches_keeps_no_shard(stack, database, tmp_path):
+    good = stack.enter_context(Node(tmp_path, 2, database))
+    until(lambda: serves(good))
+    bad = stack.enter_context(Node(tmp_path, 2, database, flags=UNREACHABLE))
+    reason = (
+        f"the node at {HOST}:{good.redirect_port} cannot reach the one at"
+        f" 127.0.0.2:{bad.redirect_port}"
+    )
+
+    until(lambda: unready(bad) == reason)
+    assert reason in shards_list(database)["warnings"]
+    assert "handed over" not in good.log
+    assert serves(good)
+    assert not unready(good)
+
+    good.kill()
+    until(lambda: not unready(bad) and serves(bad))
+
+    good.start()
+    until(lambda: owners(database) == [good.shard_port(0), good.shard_port(1)])
+    until(lambda: not unready(good) and serves(good))
+
+
+def test_a_standby_has_to_reach_its_primary(stack, database, tmp_path):
+    flags = store_flags(database)
+    primary = stack.enter_context(ServerProcess.start(tmp_path, *flags, *UNREACHABLE))
+    standby = stack.enter_context(ServerProcess.start(tmp_path, *flags))
+
+    reason = f"it cannot reach the primary at 127.0.0.2:{primary.port}"
+    until(lambda: unready(standby) == reason)
+    assert not unready(primary)
+
+    primary.kill()
+    until(lambda: not unready(standby) and serves(standby))
+
+
+def test_an_open_port_is_no_answer_and_a_closed_one_no_sign_of_a_fault():
+    async def check(silent, closed):
+        checks = PeerChecks(None)
+        assert await checks.accepts(silent)
+        assert not await checks.answers(silent)
+        assert await checks.why_cut_off([closed], [closed], "") == ""
+        assert await checks.why_cut_off([closed], [closed], "known") == "known"
+
+    with socket.create_server((HOST, 0)) as listener:
+        asyncio.run(check(listener.getsockname(), (HOST, free_port())))
+
+
+def test_a_hung_shard_does_not_keep_its_node_from_stopping(tmp_path):
+    with Node(tmp_path, 2, flags=["--hung-primary-ms=1000"]) as node:
+        os.kill(node.children()["shard 1"], signal.SIGSTOP)
+
+        assert node.stop() == 0
+        assert "shard 1 hangs, and is killed" in node.log
