@@ -129,8 +129,6 @@ def load(ctx: Context, _args: Args) -> Answer:
         raise unreadable_users_file(file, reason) from None
     except BadUsersFile as error:
         raise CommandError(b"ERR " + error.text) from None
-    if any(x.startswith(b">") and ends_in_newline(x.decode("latin-1")) for x in rules):
-        ctx.keyspace.ledger.notices.append(newline_warning("ACL SETUSER"))
     targets = [
         client
         for client in ctx.server.clients()
@@ -171,6 +169,8 @@ def setuser(ctx: Context, args: Args) -> Answer:
         raise unmatched_parenthesis(error.start) from None
     except RuleError as error:
         raise bad_rule(error.rule, error.text) from None
+    if any(x.startswith(b">") and ends_in_newline(x.decode("latin-1")) for x in rules):
+        ctx.keyspace.ledger.notices.append(newline_warning("ACL SETUSER"))
     targets = [
         client
         for client in ctx.server.clients()
