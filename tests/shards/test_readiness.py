@@ -39,6 +39,10 @@ def serves(server):
     return False
 
 
+def seems_to_serve(port):
+    return asyncio.run(PeerChecks(None).why_cut_off([], [(HOST, port)], ""))
+
+
 def cut(proxy):
     proxy.partitioned = True
     proxy.silence_all()
@@ -52,7 +56,8 @@ def test_only_an_outage_of_its_own_fails_the_probe(
         url, flag = proxy.url(database), "--requirepass=secret"
         if shards:
             return stack.enter_context(Node(tmp_path, shards, url, flags=[flag]))
-        server = ServerProcess.start(tmp_path, *store_flags(url), flag)
+        port = f"--port={free_port()}"  # It must outlast a restart in place.
+        server = ServerProcess.start(tmp_path, *store_flags(url), flag, port)
         stack.callback(server.kill)
         return server
 
@@ -61,12 +66,16 @@ def test_only_an_outage_of_its_own_fails_the_probe(
     until(lambda: not (unready(first) or unready(second)))
     if shards:
         until(lambda: len({p - i for i, p in enumerate(owners(database)) if p}) == 2)
+    with Wire(port := first.shard_port(0) if shards else first.port) as wire:
+        wire.call("AUTH", "secret")
+        until(lambda: b"servers_standing_by:1" in wire.call("INFO"))
 
     for proxy in proxies:
         cut(proxy)
-    until(lambda: why_not("--url", first.url, 1).startswith("no reply"))
-    assert why_not("--url", first.url, 7)  # By its end, both have asked the other.
-    assert (unready(first), unready(second)) == ("", "")
+    until(lambda: not seems_to_serve(port))
+    for _ in range(3):  # Each takes as long as one of the servers' own checks.
+        assert not seems_to_serve(port)
+        assert (unready(first), unready(second)) == ("", "")
 
     proxies[1].partitioned = False
     until(lambda: "it is cut off from PostgreSQL, and" in unready(first))
