@@ -9,6 +9,7 @@ import socket
 from contextlib import ExitStack, suppress
 
 import pytest
+from redis import Redis
 
 from felixresp.server.failover.peer_checks import PeerChecks
 from tests.cli.test_probes import why_not
@@ -66,9 +67,11 @@ def test_only_an_outage_of_its_own_fails_the_probe(
     until(lambda: not (unready(first) or unready(second)))
     if shards:
         until(lambda: len({p - i for i, p in enumerate(owners(database)) if p}) == 2)
-    with Wire(port := first.shard_port(0) if shards else first.port) as wire:
-        wire.call("AUTH", "secret")
-        until(lambda: b"servers_standing_by:1" in wire.call("INFO"))
+        port = first.shard_port(0)
+    else:
+        port = first.port
+        with Redis(HOST, port, password="secret", socket_timeout=30) as client:
+            until(lambda: client.info()["servers_standing_by"])
 
     for proxy in proxies:
         cut(proxy)
