@@ -11,6 +11,7 @@ from celery import bootsteps
 from celery.concurrency import prefork
 from celery.signals import worker_ready
 from celery.worker.request import __optimize__
+from kombu.utils.functional import maybe_list
 from kombu.utils.imports import symbol_by_name
 
 from felixresp.celery.deliveries import Deliveries
@@ -20,6 +21,7 @@ from felixresp.celery.outages import wait_out_outages
 from felixresp.celery.pools import patch_pool
 from felixresp.celery.request import request_class
 from felixresp.celery.shortages import watch_server
+from felixresp.redaction import newline_warning, url_password_ends_in_newline
 
 _log = logging.getLogger("felixresp.celery")
 _HUNG_TIMEOUTS = 10  # In an outage the event loop rightly blocks for a minute or two.
@@ -32,6 +34,9 @@ def prepare_worker(sender: Any, **_: object) -> None:
     with sender.app.connection_for_read() as connection:
         if connection.transport.driver_name != "felixresp":
             return
+    urls = sender.app.conf.broker_read_url or ""
+    if any(map(url_password_ends_in_newline, maybe_list(urls))):
+        _log.warning("%s", newline_warning("the broker's URL"))
     worker_ready.connect(patch_pool)
     worker_ready.connect(watch_server)
     sender.app.steps["consumer"].add(Claims)

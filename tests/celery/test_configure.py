@@ -88,6 +88,15 @@ def test_a_worker_warns_of_early_acks(shop, caplog, scheme, is_configured, warns
     assert ("call felixresp.celery.configure(app)" in caplog.text) == warns
 
 
+def test_a_worker_warns_of_a_password_that_ends_in_a_newline(shop, caplog):
+    app = shop.variant(broker_url=shop.url.replace("://", "://:hunter2\n@"))
+
+    prepare_worker(SimpleNamespace(app=app))
+
+    assert "ends in a newline" in caplog.text
+    assert "hunter2" not in caplog.text
+
+
 def test_an_untested_kombu_gets_a_warning(monkeypatch):
     monkeypatch.setattr("kombu.__version__", "5.70.0")
 

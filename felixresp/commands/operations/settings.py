@@ -101,12 +101,16 @@ def set_(ctx: Context, args: Args) -> Reply:
     if any(name.startswith(("group-", "lookahead-")) for name in values):
         ctx.keyspace.follow_settings(ctx.now_ms)
     if "requirepass" in values:
-        ctx.server.users.require_password()
-        if ends_in_newline(values["requirepass"]):
-            ctx.keyspace.ledger.notices.append(newline_warning("requirepass"))
+        _require_password(ctx)
     ctx.server.statistics.read_settings()
     note_common_settings(ctx, values)
     return OK
+
+
+def _require_password(ctx: Context) -> None:
+    ctx.server.users.require_password()
+    if ends_in_newline(ctx.settings.requirepass):
+        ctx.keyspace.ledger.notices.append(newline_warning("requirepass"))
 
 
 def resetstat(ctx: Context, _args: Args) -> Reply:
