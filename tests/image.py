@@ -20,7 +20,11 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+import yaml
+
+from tests.support.children import children
 from tests.support.repository import ROOT
+from tests.support.waiting import WAIT_S
 
 MIRROR = "http://deb.debian.org/debian"
 SEARCHED = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -148,17 +152,32 @@ def try_out(stage: Stage) -> None:
     container = stage.start(stage.commands["ENTRYPOINT"])
     try:
         assert "(compiled core)" in wait_for(container, " ready on ")
-        children = Path(f"/proc/{container.pid}/task/{container.pid}/children")
-        first = int(children.read_text())
-        enter = ["nsenter", f"--target={first}", "--net", "--pid", "--"]
-        health = stage.inside(stage.commands["HEALTHCHECK"])
-        subprocess.run([*enter, *health], check=True)
-        os.kill(first, signal.SIGTERM)
+        check_and_stop(container, stage.inside(stage.commands["HEALTHCHECK"]))
         wait_for(container, "SIGTERM asks for a stop")
         wait_for(container, "stopped in ")
         assert container.wait() == 0
     finally:
         container.kill()  # What it started ends with it.
+
+
+def try_dashboard(stage: Stage) -> None:
+    """The service of compose.yaml is healthy, although there is no server."""
+    services = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
+    service = services["dashboard"]
+    container = stage.start([*stage.commands["ENTRYPOINT"], *service["command"]])
+    try:
+        wait_for(container, "the queues are on ")
+        check_and_stop(container, stage.inside(service["healthcheck"]["test"][1:]))
+        assert container.wait(WAIT_S) == 0
+    finally:
+        container.kill()
+
+
+def check_and_stop(container: subprocess.Popen[str], health: Sequence[str]) -> None:
+    (first,) = children(container.pid)
+    enter = ["nsenter", f"--target={first}", "--net", "--pid", "--"]
+    subprocess.run([*enter, *health], check=True, timeout=WAIT_S)
+    os.kill(first, signal.SIGTERM)
 
 
 def wait_for(container: subprocess.Popen[str], words: str) -> str:
@@ -175,5 +194,7 @@ if __name__ == "__main__":
     began = time.monotonic()
     place = Path(sys.argv[1]).absolute()
     place.mkdir(parents=True, exist_ok=True)
-    try_out(build(place))
+    built = build(place)
+    try_out(built)
+    try_dashboard(built)
     print(f"the image works; this took {time.monotonic() - began:.0f} s")

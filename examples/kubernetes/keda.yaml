@@ -19,5 +19,5 @@ spec:
         consumerGroup: workers
         # Waiting jobs for each pod.
         lagCount: "16"
-        # Required with lagCount, though it only matters for scaling from zero.
-        activationLagCount: "1"
+        # From zero replicas, KEDA starts a pod when more jobs than this wait.
+        activationLagCount: "0"

@@ -8,6 +8,18 @@ spec:
   ports:
     - {name: redis, port: 6379}
 ---
+# It gives each pod a DNS name, also while it loads. Clients use the Service above.
+apiVersion: v1
+kind: Service
+metadata:
+  name: felixresp-headless
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: felixresp}
+  ports:
+    - {name: redis, port: 6379}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -24,7 +36,7 @@ kind: StatefulSet
 metadata:
   name: felixresp
 spec:
-  serviceName: felixresp
+  serviceName: felixresp-headless
   replicas: 3
   # All start at once. An update still replaces one at a time.
   podManagementPolicy: Parallel
@@ -40,6 +52,8 @@ spec:
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
         seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
@@ -47,6 +61,9 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: felixresp}
+      volumes:
+        - {name: data, emptyDir: {}}
+        - {name: tmp, emptyDir: {}}
       containers:
         - name: felixresp
           image: registry.example/felixresp:0.5.0
@@ -71,10 +88,16 @@ spec:
                 secretKeyRef: {name: felixresp, key: password}
           ports:
             - {name: redis, containerPort: 6379}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
           resources:
             requests: {cpu: "3", memory: 4Gi}
+            # The alert LittleMemory fires near it.
+            limits: {memory: 4Gi}
           securityContext:
             allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           lifecycle:
             # The Service sends new connections here for a moment after the deletion,

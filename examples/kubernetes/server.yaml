@@ -8,12 +8,24 @@ spec:
   ports:
     - {name: redis, port: 6379}
 ---
+# It gives each pod a DNS name, also while it loads. Clients use the Service above.
+apiVersion: v1
+kind: Service
+metadata:
+  name: felixresp-headless
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: felixresp}
+  ports:
+    - {name: redis, port: 6379}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: felixresp
 spec:
-  serviceName: felixresp
+  serviceName: felixresp-headless
   # A second replica would be another server, with other data.
   replicas: 1
   selector:
@@ -28,9 +40,13 @@ spec:
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
         seccompProfile: {type: RuntimeDefault}
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
+      volumes:
+        - {name: tmp, emptyDir: {}}
       containers:
         - name: felixresp
           image: registry.example/felixresp:0.5.0
@@ -47,10 +63,14 @@ spec:
             - {name: redis, containerPort: 6379}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
           resources:
             requests: {cpu: "1", memory: 1Gi}
+            # The alert LittleMemory fires near it.
+            limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           # Liveness passes while the data loads, so only the start of Python is allowed for.
           startupProbe:

@@ -15,12 +15,20 @@ spec:
       automountServiceAccountToken: false
       # 10 seconds more than --drain-timeout.
       terminationGracePeriodSeconds: 35
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      volumes:
+        - {name: tmp, emptyDir: {}}
       containers:
         - name: worker
           # Your application, with felixresp[tasks].
           image: registry.example/shop:1
           command: [felixresp, worker, "shop:tasks"]
-          args: [--concurrency=8, --drain-timeout=25, "--http=0.0.0.0:9400"]
+          # * is IPv4 and IPv6.
+          args: [--concurrency=8, --drain-timeout=25, "--http=*:9400"]
           env:
             - name: QUEUE_PASSWORD
               valueFrom:
@@ -28,10 +36,13 @@ spec:
             - {name: REDIS_URL, value: "redis://:$(QUEUE_PASSWORD)@felixresp:6379"}
           ports:
             - {name: http, containerPort: 9400}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
           resources:
             requests: {cpu: "1", memory: 256Mi}
           securityContext:
             allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           startupProbe:
             httpGet: {path: /live, port: 9400}

@@ -28,6 +28,7 @@ class Cluster:
         self._machines = iter(MACHINES)
         self.secrets = {"felixresp": {"password": PASSWORD}}
         self.pods = []  # The deleted ones too.
+        self.password = PASSWORD  # That of new clients.
 
     def add_postgresql(self):
         settings = f"listen_addresses = '{HOST},{ADDRESS}'", "max_connections = 200"
@@ -72,12 +73,13 @@ class Cluster:
     def client(self):
         """Of the Service. It resends nothing."""
         retry = Retry(NoBackoff(), 0)
-        return Redis(ADDRESS, password=PASSWORD, socket_timeout=30, retry=retry)
+        return Redis(ADDRESS, password=self.password, socket_timeout=30, retry=retry)
 
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
     require("network namespaces")
+    require("user namespaces")
     monkeypatch.setattr("tests.support.waiting.WAIT_S", 240.0)  # Processes start.
     with ExitStack() as stack:
         cluster = Cluster(stack, tmp_path)

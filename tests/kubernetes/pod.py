@@ -1,6 +1,6 @@
 """A pod as the kubelet runs it: the manifest's command, variables, probes and signals.
 
-It has a network namespace, but no image: the programs are this environment's.
+It has namespaces of its own, but no image: the programs are this environment's.
 """
 
 import json
@@ -16,12 +16,19 @@ from http.client import HTTPConnection, HTTPException
 from threading import Event, Thread
 
 from tests.image import instructions
+from tests.kubernetes.container import contained
 from tests.kubernetes.service import ADDRESS
 from tests.shards.network import address_of
+from tests.support.children import children
 from tests.support.repository import ROOT
 
 _IMAGE = dict(instructions())
 _APPLICATION = ROOT / "examples" / "fastapi_shop"
+
+
+def _resolved(text):
+    """With the Service's address for its name."""
+    return re.sub("(?<=[@/])felixresp(?=:)", ADDRESS, text)
 
 
 class Pod:
@@ -29,16 +36,16 @@ class Pod:
         self.name, self.address = name, address_of(machine)
         self.spec = workload["spec"]["template"]["spec"]
         (self._container,) = self.spec["containers"]
-        self._network, self._machine = cluster.network, machine
+        self._network, self.machine = cluster.network, machine
+        self._root = cluster.directory / name  # A volume outlives its pod.
         self._env = self._environment(cluster)
         self._log = cluster.directory / f"{name}-{machine}.log"
         self.in_service = False
         self.restart_reason = None  # The kubelet would have restarted the container.
         self._deleted = Event()
-        command = self._container.get("command") or json.loads(_IMAGE["ENTRYPOINT"])
         with self._network.on(machine), self._log.open("w") as log:
             self.process = subprocess.Popen(
-                [*command, *self._container.get("args", ())],
+                self._command(),
                 env=self._env,
                 cwd=_APPLICATION,
                 stdout=log,
@@ -66,10 +73,11 @@ class Pod:
         if hook := self._container.get("lifecycle", {}).get("preStop"):
             assert self._passes(hook, end - time.monotonic())
         self.in_service = False  # The Service learns of it late.
-        self.process.terminate()
+        (first,) = children(self.process.pid)
+        os.kill(first, signal.SIGTERM)
         status = self.process.wait(end - time.monotonic())
         self.close()
-        self._network.cut_off(self._machine)
+        self._network.cut_off(self.machine)
         return status
 
     def close(self):
@@ -81,28 +89,38 @@ class Pod:
         for thread in self._threads:
             thread.join()
 
+    def _command(self):
+        command = self._container.get("command") or json.loads(_IMAGE["ENTRYPOINT"])
+        mounts = self._container.get("volumeMounts", ())
+        volumes = [self._root / mount["mountPath"][1:] for mount in mounts]
+        for volume in volumes:
+            (volume / "lost+found").mkdir(parents=True, exist_ok=True)
+        return contained(
+            [*command, *map(_resolved, self._container.get("args", ()))],
+            self.spec["securityContext"]["runAsUser"],
+            volumes,
+            is_read_only=self._container["securityContext"]["readOnlyRootFilesystem"],
+        )
+
     def _environment(self, cluster):
         env = dict(word.split("=", 1) for word in shlex.split(_IMAGE["ENV"]))
         fields = {"metadata.name": self.name, "status.podIP": self.address}
-        for variable in self._container["env"]:
+        for variable in self._container.get("env", ()):
             match variable:
                 case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
                     value = fields[path]
                 case {"valueFrom": {"secretKeyRef": {"name": name, "key": key}}}:
                     value = cluster.secrets[name][key]
                 case _:
-                    value = variable["value"].replace("@felixresp:", f"@{ADDRESS}:")
+                    value = _resolved(variable["value"])
                     value = re.sub(r"\$\((\w+)\)", lambda m: env[m[1]], value)
             env[variable["name"]] = value
-        root = cluster.directory / self.name  # A volume outlives its pod.
-        for mount in self._container.get("volumeMounts", ()):
-            volume = root / mount["mountPath"][1:]
-            (volume / "lost+found").mkdir(parents=True, exist_ok=True)
         return env | {
-            "FELIX_DIR": f"{root}{env['FELIX_DIR']}",
+            "FELIX_DIR": f"{self._root}{env['FELIX_DIR']}",
             "FELIX_STORE_ALLOW": "synchronous_standby_names",
             "PATH": f"{sysconfig.get_path('scripts')}:{env['PATH']}",
             "PYTHONPATH": str(ROOT),
+            "TMPDIR": f"{self._root}/tmp",
         }
 
     def _liveness(self):
@@ -132,7 +150,7 @@ class Pod:
 
     def _passes(self, handler, timeout_s):
         failures = OSError, HTTPException, subprocess.TimeoutExpired
-        with self._network.on(self._machine), suppress(*failures):
+        with self._network.on(self.machine), suppress(*failures):
             if "exec" in handler:
                 ran = subprocess.run(
                     handler["exec"]["command"],

@@ -3,9 +3,15 @@
 import pytest
 from kubernetes_validate.utils import latest_version, validate
 
-from tests.kubernetes.manifests import objects
+from tests.image import instructions
+from tests.kubernetes.manifests import container, objects
 
-WORKLOADS = {"server": "StatefulSet", "nodes": "StatefulSet", "workers": "Deployment"}
+WORKLOADS = {
+    "server": "StatefulSet",
+    "nodes": "StatefulSet",
+    "workers": "Deployment",
+    "dashboard": "Deployment",
+}
 
 
 @pytest.mark.parametrize("version", ["1.30", latest_version()])
@@ -23,11 +29,37 @@ def test_objects_fit_the_schemas_and_select_their_pods(name, version):
 def test_the_scaler_names_the_workers_and_the_service():
     scaler = objects("keda")["ScaledObject"]["spec"]
     workers, service = objects("workers")["Deployment"], objects("nodes")["Service"]
-    (container,) = workers["spec"]["template"]["spec"]["containers"]
     metadata = scaler["triggers"][0]["metadata"]
 
     assert scaler["scaleTargetRef"]["name"] == workers["metadata"]["name"]
-    assert metadata["passwordFromEnv"] in {each["name"] for each in container["env"]}
+    assert metadata["passwordFromEnv"] in {
+        each["name"] for each in container(workers)["env"]
+    }
     assert metadata["address"].startswith(f"{service['metadata']['name']}.")
     assert metadata["address"].endswith(f":{service['spec']['ports'][0]['port']}")
     assert {type(value) for value in metadata.values()} == {str}
+
+
+@pytest.mark.parametrize("name", ["server", "nodes"])
+def test_a_stateful_set_has_a_headless_service_and_a_memory_limit(name):
+    found = objects(name)
+    servers = found["StatefulSet"]
+
+    assert servers["spec"]["serviceName"] == found["Headless"]["metadata"]["name"]
+    assert container(servers)["resources"]["limits"]["memory"]
+
+
+@pytest.mark.parametrize("name", WORKLOADS)
+def test_all_pods_have_the_security_context_of_the_nodes(name):
+    def context(workload):
+        of_pod = workload["spec"]["template"]["spec"]["securityContext"]
+        return of_pod | container(workload)["securityContext"]
+
+    wanted = context(objects("nodes")["StatefulSet"])
+
+    assert context(objects(name)[WORKLOADS[name]]).items() >= wanted.items()
+    assert str(wanted["runAsUser"]) == dict(instructions())["USER"]
+
+
+def test_the_image_installs_what_the_manifests_run():
+    assert any("[postgresql,web]" in rest for _, rest in instructions())

@@ -100,10 +100,18 @@ _ENVIRONMENT = partial(Environment, bytecode_cache=_CompiledTemplates())
 class Reader:
     """Keeps cookies and follows redirects."""
 
-    def __init__(self, url: str, address: PublicURL | None = None) -> None:
+    def __init__(
+        self,
+        url: str,
+        address: PublicURL | None = None,
+        *,
+        requires_sign_in: bool = False,
+    ) -> None:
         self._runner = asyncio.Runner()
         with patch("felixresp.tools.web.rendering.Environment", _ENVIRONMENT):
-            app = Application(url, address or PublicURL()).build()
+            app = Application(
+                url, address or PublicURL(), requires_sign_in=requires_sign_in
+            ).build()
         self._runner.run(self._start(app))
 
     async def _start(self, app: object) -> None:
