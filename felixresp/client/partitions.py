@@ -7,7 +7,7 @@ from binascii import crc32, crc_hqx
 from functools import cache
 from itertools import count
 
-_SLOTS = 16384
+SLOTS = 16384
 PARTITIONS_MAX = 256
 
 
@@ -42,6 +42,6 @@ def _tags(partitions: int) -> list[int]:
     numbers = count()
     while len(tags) < partitions:
         tag = next(numbers)
-        slot = crc_hqx(b"%d" % tag, 0) % _SLOTS
-        tags.setdefault(slot * partitions // _SLOTS, tag)
+        slot = crc_hqx(b"%d" % tag, 0) % SLOTS
+        tags.setdefault(slot * partitions // SLOTS, tag)
     return [tags[part] for part in range(partitions)]

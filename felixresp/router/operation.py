@@ -15,6 +15,7 @@ from felixresp.shard_map import DATABASE_SLOTS, ShardMap
 
 HOLD_S: Final = 4.0  # Wait for a primary; most clients time out after 5 s.
 NO_PRIMARY: Final = b"-TRYAGAIN shard %d has no owner that answers\r\n"
+FAILS_FAST: Final = "fails fast"  # In a client's notes: see fanout/fail_fast.py.
 
 
 class Call:

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from felixresp.client.shards import FAIL_FAST, LIST_SHARDS
 from felixresp.commands.error_texts import CROSS_SLOT
 from felixresp.commands.sharding import spread
 from felixresp.protocol.probe import PROBE_TEXT
 from felixresp.protocol.router_link import DISCARD, ELSEWHERE, REFUSE, RESUME
+from felixresp.router.fanout import fail_fast
 from felixresp.router.fanout.asking import first_error
 from felixresp.router.fanout.plans import plan, probe
 from felixresp.router.link import Link
-from felixresp.router.operation import Operation
+from felixresp.router.operation import FAILS_FAST, Operation
 from felixresp.router.routes import (
     NO_SLOT,
     SEVERAL_SLOTS,
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
 
 _ARGUMENT_BYTES: Final = 56  # Overhead of a kept argument.
 _REPEATABLE_MAX: Final = 16
+_PROBES: Final = frozenset((PROBE_TEXT, FAIL_FAST, LIST_SHARDS))
 
 
 class Routing:
@@ -92,11 +95,16 @@ class Routing:
                 return self._send(shard, route, request, False)
         if route is not None and route.name == b"ping" and self._is_probe(request):
             running = Running(self._client)
-            return self._client.start(running, probe(running, request))
+            if request[-1] == PROBE_TEXT:
+                return self._client.start(running, probe(running, request))
+            if request[-1] == FAIL_FAST:
+                self._client.notes[FAILS_FAST] = True
+            elif self._client.authenticated:
+                return self._client.start(running, fail_fast.list_shards(running))
         return self._dispatch_other(route, request)
 
     def _is_probe(self, request: list[bytes]) -> bool:
-        if request[-1] != PROBE_TEXT or self._client.router.single_shard:
+        if request[-1] not in _PROBES or self._client.router.single_shard:
             return False
         return not self._in_multi and self._streaming_link() is None
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from typing import TypeVar
 
 from felixresp.router.fanout.replies import error, is_error, text
-from felixresp.router.operation import Call, Caller, Operation, all_of
+from felixresp.router.operation import FAILS_FAST, Call, Caller, Operation, all_of
 from felixresp.shard_map import name_shards
 
 _T = TypeVar("_T")
@@ -39,7 +39,7 @@ def ask_answering(
     """Ask all shards, and return the calls of those that are up or ``needed``. If there
     are none, wait for all. A function gives each shard its own request."""
     ids = client.shards.ids
-    asked = [id_ for id_ in ids if id_ in needed or not client.is_behind(id_)] or ids
+    asked = [id_ for id_ in ids if id_ in needed or not _is_skipped(client, id_)] or ids
     calls = [
         client.ask(id_, request(id_) if callable(request) else request) for id_ in asked
     ]
@@ -57,6 +57,15 @@ def ask_answering(
         client.abandon(call)
     found = [c for c in calls if c.done and (c.shard in needed or not c.failed)]
     return found or calls
+
+
+def _is_skipped(client: Caller, shard: int) -> bool:
+    return client.is_behind(shard) or is_left_out(client, shard)
+
+
+def is_left_out(client: Caller, shard: int) -> bool:
+    """Whether the shard is down, and the client has agreed to do without it."""
+    return FAILS_FAST in client.notes and client.is_down(shard)
 
 
 def first_error(client: Caller, calls: Sequence[Call]) -> bytes | None:

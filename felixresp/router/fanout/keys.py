@@ -10,7 +10,13 @@ from felixresp.commands.error_texts import CommandError
 from felixresp.config import SHARDS_MAX
 from felixresp.protocol.encoder import encode
 from felixresp.router.fanout import replies
-from felixresp.router.fanout.asking import Steps, ask_each, ask_one, first_error
+from felixresp.router.fanout.asking import (
+    Steps,
+    ask_each,
+    ask_one,
+    first_error,
+    is_left_out,
+)
 from felixresp.router.operation import Call, Caller, Operation
 
 _SCAN_COUNT = 10
@@ -67,7 +73,7 @@ def scan(client: Caller, request: list[bytes]) -> Operation:
         return (yield from ask_one(client, client.home, request))
     found, count = [replies.array(())], 0
     for shard in range(cursor % SHARDS_MAX, SHARDS_MAX):
-        if shard not in client.shards.ids:
+        if shard not in client.shards.ids or is_left_out(client, shard):
             continue
         if count and count >= _scan_count(request):
             return _page(shard, found)

@@ -25,15 +25,16 @@ from felixresp.commands.reports.xoverview_queues import Queues, Ranking, from_li
 from felixresp.engine.groups.stats.overview import STATES, State
 from felixresp.engine.rates import DIGITS
 from felixresp.protocol.encoder import encode
-from felixresp.router.fanout import replies
+from felixresp.router.fanout import fail_fast, replies
 from felixresp.router.fanout.asking import (
     Steps,
     ask_all,
+    ask_answering,
     ask_each,
     ask_one,
     first_error,
 )
-from felixresp.router.operation import Caller, Operation
+from felixresp.router.operation import FAILS_FAST, Call, Caller, Operation
 
 _HIGHEST = (b"now", b"oldest")
 _RANKS = {name: rank for rank, name in STATES.items()}
@@ -75,7 +76,8 @@ class _Overview:
 
     def run(self) -> Operation:
         client, options = self._client, self._options
-        calls = yield from ask_all(client, self._from(0))
+        ids = client.shards.ids
+        calls = yield from self._ask_first()
         if (refusal := first_error(client, calls)) is not None:
             return refusal
         answers: dict[int, _Fields] = {}
@@ -101,7 +103,19 @@ class _Overview:
                 merged[name] = yield from self._lists(answers, values)
             else:
                 merged[name] = _add(name, values, client.resp)
+        if FAILS_FAST in client.notes:
+            missing = [id_ for id_ in ids if id_ not in answers]
+            merged[b"missing-shards"] = fail_fast.shard_rows(client, missing)
         return replies.map_of(merged, client.resp)
+
+    def _ask_first(self) -> Steps[list[Call]]:
+        """Only a client that has asked for it gets a partial answer."""
+        client, options, request = self._client, self._options, self._from(0)
+        if FAILS_FAST in client.notes:
+            return ask_answering(client, request)
+        if options.key and not (options.by_queue or options.full):
+            return ask_each(client, {client.shards.of_key(options.key): request})
+        return ask_all(client, request)
 
     def _by_queue(self, answers: dict[int, _Fields]) -> Steps[_Fields]:
         """Rank the queues of all shards, and fetch the rows of those to be shown."""
