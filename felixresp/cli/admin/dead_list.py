@@ -131,7 +131,8 @@ def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterato
     if as_json:
         yield from (json_line({"key": key, "group": group}) for key, group in found)
         return
-    yield terminal.paint(counted(overview.dead_letters, "dead letter"), BOLD)
+    where = " in the shards that are up" if overview.missing_shards else ""
+    yield terminal.paint(counted(overview.dead_letters, "dead letter") + where, BOLD)
     if overview.retrying:
         jobs = counted(overview.retrying, "job is", "jobs are")
         yield f"{jobs} retrying: {hint('queues', sort='retrying')}"

@@ -9,14 +9,16 @@ from contextlib import closing, suppress
 from textwrap import fill
 from typing import Any
 
-from felixresp.cli.failures import fail
+from felixresp.cli.failures import fail, warn
 from felixresp.cli.server_argument import URL_VARIABLE, parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.shards import down_text
 from felixresp.client.url import BadUrl, ServerUrl, own_url
 from felixresp.system.processes import end_on_hangup
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.queues.lookup import check_shards
 
 Subparsers = Any  # The type that add_subparsers returns is private.
 _PASSWORD = "FELIXRESP_PASSWORD"
@@ -86,6 +88,9 @@ def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:
             closing(_connect(url)) as server,
             hints_for(server.signed_in_url, is_default=not url),
         ):
+            name = getattr(args, "key", None) or getattr(args, "queue", None)
+            if down := server.run(check_shards(os.fsencode(name or ""))):
+                warn(f"{down_text(down)}: only the other shards' queues are covered")
             return act(server, args)
     except FatalError as error:
         reason = str(error)

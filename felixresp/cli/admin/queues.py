@@ -18,6 +18,7 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.shards import ShardDown
 from felixresp.client.shortage_advice import advise
 from felixresp.client.shortages import ask_shortages
 from felixresp.tools.display.databases import database_lines
@@ -41,6 +42,7 @@ from felixresp.tools.queries.overview import (
     exactly,
 )
 from felixresp.tools.queries.queues import ask_queues
+from felixresp.tools.queries.queues.outages import require_whole
 from felixresp.tools.queries.queues.reasons import find_cause
 from felixresp.tools.queries.reports.databases import other_databases
 from felixresp.tools.queries.reports.task_stats import NO_TASKS, Tasks
@@ -195,11 +197,13 @@ class _View:
         unreachable."""
         try:
             self._last = self.lines()
-        except FatalError:
+        except FatalError as error:
             if not self._last or self._args.json:
                 raise
             since = timestamp(self._last_ms, self._last_ms)
-            warning = f"Server unreachable since {since}. These figures are stale."
+            is_shard = isinstance(error, ShardDown)
+            cause = str(error).capitalize() if is_shard else "Server unreachable"
+            warning = f"{cause} since {since}. These figures are stale."
             return [self.terminal.paint(warning, RED), *self._last[1:]]
         return self._last
 
@@ -208,12 +212,15 @@ class _View:
         overview = self._select(lambda *words: self._server.run(ask_queues(*words)))
         self._last_ms = overview.now
         is_empty = not overview.streams and not overview.lists.count
+        if args.queue and is_empty:
+            require_whole(args.queue, [], overview.missing_shards)
         # A list that is being watched vanishes with its last job.
         if args.queue and is_empty and not self._last:
             raise no_queue(self._server, args.queue)
         shortages = self._server.run(ask_shortages())
         full = advise(shortages, self._server.signed_in_url)
-        self.status = _EXIT_NEEDS_ATTENTION if overview.needing_attention or full else 0
+        is_well = not (overview.needing_attention or full or overview.missing_shards)
+        self.status = 0 if is_well else _EXIT_NEEDS_ATTENTION
         tasks = NO_TASKS
         if not (args.match or args.state):
             tasks = failed_tasks(self._server, args.queue or None)
@@ -224,7 +231,8 @@ class _View:
                     overview, tasks, full=shortages, advice=full, other_databases=others
                 )
             ]
-        if is_empty and (sought := args.match or args.queue):
+        sought = args.match or args.queue
+        if is_empty and sought and not overview.missing_shards:
             nothing = f"No queue matches {printable(os.fsencode(sought))}"
             return [
                 nothing,

@@ -30,6 +30,7 @@ from felixresp.cli.copy.value_copy import ValueCopy, read_fingerprints
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.output.progress import Report
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.shards import ask_down_shards, down_text
 from felixresp.commands.glob import matches
 from felixresp.tools.queries.connection import checked
 from felixresp.tools.queries.endpoint import Endpoint
@@ -101,6 +102,9 @@ def _check(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> None
     for endpoint in (target,) if args.node_only else (source, target):
         if endpoint.is_felixresp and endpoint.is_shard:
             msg = f"{endpoint.name} is one shard of several: use the node's --port"
+            raise FatalError(msg)
+        if endpoint.is_felixresp and (down := endpoint.run(ask_down_shards())):
+            msg = f"{endpoint.name}: {down_text(down)}"
             raise FatalError(msg)
     if source.is_shard and not args.node_only:
         msg = (

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from heapq import merge
 
+from felixresp.client.shards import down_text
 from felixresp.client.shortage_advice import Advice
 from felixresp.engine.partitions import harm, holds_up
 from felixresp.tools.display.escaping import printable
@@ -215,7 +216,10 @@ def headline(
     full: Sequence[Advice] = (),
     others: Sequence[Database] = (),
 ) -> str:
-    """Name the worst: a full server, queues that need attention, or failing tasks."""
+    """Name the worst: a shard that is down, a full server, queues that need attention,
+    or failing tasks."""
+    if overview.missing_shards:
+        return down_text(overview.missing_shards).capitalize()
     if full:
         return "The server refuses writes"
     if others and not overview.streams and not overview.lists.count:

@@ -20,6 +20,7 @@ from typing import Any
 
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.round_trips import RoundTrips, T, run_trips
+from felixresp.client.shards import FAIL_FAST, ShardDown, is_shard_down
 from felixresp.client.url import BadUrl, ServerUrl
 from felixresp.redaction import (
     ends_in_newline,
@@ -51,6 +52,8 @@ def _warn_of_newline(source: str) -> None:
 class Client:
     """A connection to one server. Methods raise FatalError if the server is
     unreachable; the next request reconnects."""
+
+    _ping: Request = "PING", FAIL_FAST
 
     def __init__(self, url: str, variable: str = "") -> None:
         """``variable`` names the environment variable that may hold the password."""
@@ -152,7 +155,7 @@ class Client:
             self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._connection.settimeout(_REPLY_TIMEOUT_S)
         # PING reveals whether a password is needed. A NOPERM reply to it is harmless.
-        requests: list[Request] = [("PING",)]
+        requests: list[Request] = [self._ping]
         if self.url.database:
             requests.insert(0, ("SELECT", self.url.database))
         if self._password is not None:
@@ -191,10 +194,17 @@ class Client:
             count = _number(rest, -1, _ARRAY_MAX)
             return None if count < 0 else [self._read(depth + 1) for _ in range(count)]
         if kind == b"-":
-            return ReplyError(rest.decode("utf-8", "replace").removeprefix("ERR "))
+            return self._error(rest.decode("utf-8", "replace"))
         if kind == b"+":
             return rest
         raise OSError(_NOT_RESP)
+
+    def _error(self, text: str) -> ReplyError:
+        error = ReplyError(text.removeprefix("ERR "))
+        if is_shard_down(error):
+            self.close()  # As the router has.
+            raise ShardDown(text.removeprefix("LOADING "))
+        return error
 
     def _read_bulk(self, size: int) -> bytes:
         data = self._replies.read(size + 2)

@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import Any
 
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.shards import ask_down_shards, down_text
 from felixresp.tools.queries.connection import Client, Request, packed
 
 _MIN_REDIS_MAJOR = 7
@@ -22,6 +23,8 @@ class Endpoint(Client):
     """A connection to felixresp, Redis or Valkey. The constructor raises FatalError if
     the server is unreachable, older than Redis 7, or a Sentinel."""
 
+    _ping = ("PING",)  # A copy must neither skip a shard nor end at a stall.
+
     def __init__(self, url: str, variable: str) -> None:
         super().__init__(url, variable)
         try:
@@ -31,6 +34,10 @@ class Endpoint(Client):
             raise
 
     def _identify(self) -> None:
+        # There even INFO would wait for the database's shard.
+        if self.url.database and (down := self.run(ask_down_shards())):
+            msg = f"{self.name}: {down_text(down)}"
+            raise FatalError(msg)
         info = self._info("INFO", "server")
         # Two databases of one server count as different endpoints. None without INFO.
         run_id = info.get("run_id")

@@ -14,6 +14,7 @@ from typing import Any
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips, ask
+from felixresp.client.shards import Shard
 from felixresp.tools.queries.text_replies import as_bytes
 
 # A request for just the server's time. A user who may inspect queues does not always
@@ -165,6 +166,7 @@ class Overview:
     # Only with BYQUEUE. ``states`` and ``matching`` then count queues.
     queues: int = 0
     retrying: int | None = None
+    missing_shards: Sequence[Shard] = ()  # They are down, and in none of the figures.
 
     @property
     def count(self) -> int:

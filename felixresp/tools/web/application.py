@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
 from functools import partial
 from secrets import compare_digest
 from urllib.parse import urlsplit
@@ -10,7 +11,9 @@ from urllib.parse import urlsplit
 from aiohttp import web
 
 from felixresp.client.errors import ReplyError
+from felixresp.client.shards import down_text
 from felixresp.client.url import ServerUrl
+from felixresp.tools.queries.queues.lookup import check_shards
 from felixresp.tools.web.access.login import Login, read_form
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.sessions import Sessions
@@ -65,6 +68,17 @@ async def _confirmed_change(visit: Visit) -> Page | Message | Redirect:
     if visit.text("do") == "give-up":
         return await give_up.change(visit)
     return await change(visit)
+
+
+async def _naming_down_shards(
+    build: _PageBuilder, visit: Visit
+) -> Page | Message | Redirect:
+    down = await visit.session.server.run(check_shards(visit.name("key")))
+    result = await build(visit)
+    if down and isinstance(result, Page):
+        frame = {"shards_down": down_text(down), "alarm": True}
+        return replace(result, context={**result.context, **frame})
+    return result
 
 
 _PAGES: Mapping[str, _PageBuilder] = {
@@ -168,7 +182,7 @@ class Application:
             try:
                 self._sessions.admit(session)
                 query = read_values(request.raw_path.partition("?")[2])
-                result = await build_page(Visit(session, query))
+                result = await _naming_down_shards(build_page, Visit(session, query))
             except SignedOut:
                 return await self._login.require_sign_in(request)
             except (Unreachable, ReplyError, ValueError) as error:
@@ -188,7 +202,8 @@ class Application:
             if not compare_digest(visit.text("token").encode(), session.token.encode()):
                 text = "Your session has changed. Go back and reload the page."
                 return self._message(request, 403, _UNCHANGED, text)
-            return self._responses.respond(request, session, await apply(visit))
+            result = await _naming_down_shards(apply, visit)
+            return self._responses.respond(request, session, result)
         except SignedOut:
             return await self._login.require_sign_in(request)
         except (Unreachable, ReplyError, ValueError) as error:

@@ -26,7 +26,9 @@ from redis.exceptions import (
 )
 
 from felixresp.client.errors import ReplyError
+from felixresp.client.fail_fast import on_async_connect
 from felixresp.client.round_trips import Command, RoundTrips, T, arun_trips
+from felixresp.client.shards import ShardDown, is_shard_down
 from felixresp.client.shortage_advice import Advice, advise
 from felixresp.client.shortages import ask_shortages
 from felixresp.client.url import ServerUrl
@@ -41,6 +43,10 @@ _Request = Callable[[Any], Awaitable[Any]]  # Takes a client of redis-py.
 
 class Unreachable(Exception):
     """The server cannot be reached, or did not reply in time."""
+
+
+class ShardUnreachable(Unreachable):
+    """The server answers, but a shard that is needed is down. The message names it."""
 
 
 class SignedOut(Exception):
@@ -115,6 +121,7 @@ class Backend:
             **_connection_options(url),
             **({"username": user, "password": password} if user else {}),
             "protocol": 2,
+            "redis_connect_func": on_async_connect,
             "retry": Retry(NoBackoff(), 0),  # A write must not run twice.
             "socket_connect_timeout": _CONNECT_S,
             "socket_timeout": None,  # Each request has its own timeout.
@@ -146,6 +153,8 @@ class Backend:
 
         try:
             return await arun_trips(trips, send)
+        except ShardDown as error:
+            raise ShardUnreachable(str(error)) from None
         except _TryAgain as error:
             raise Unreachable(str(error)) from None
 
@@ -166,7 +175,8 @@ class Backend:
         except ResponseError as error:
             raise ReplyError(str(error)) from None
         except (RedisError, OSError) as error:  # TimeoutError is an OSError.
-            raise Unreachable(str(error)) from None
+            kind = ShardUnreachable if is_shard_down(error) else Unreachable
+            raise kind(str(error)) from None
 
     async def authenticate(self) -> None:
         """Raise SignedOut if the server rejects the credentials."""

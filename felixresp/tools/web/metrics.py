@@ -21,6 +21,7 @@ from prometheus_client.metrics_core import (
 )
 from prometheus_client.registry import Collector
 
+from felixresp.client.shards import Shard
 from felixresp.tools.queries.overview import Group, Overview, Stream
 
 WORST = 20  # Worst streams that get their own series.
@@ -115,6 +116,7 @@ _LIST_GAUGES: Sequence[_Spec] = (
     ("removed_per_second", "removed_rate", 1, "Elements taken, over the last minute."),
     ("blocked_workers", "blocked", 1, "Clients in a blocking pop, once for each key."),
 )
+_SHARD_UP: _Spec = "up", "up", 1, "Whether the shard answers."
 _UNCONSUMED: _Spec = (
     "unconsumed_since_timestamp_seconds",
     "unconsumed_since",
@@ -130,21 +132,28 @@ def overview_options(match: str = "") -> Sequence[Sequence[str]]:
     return [worst, ("MATCH", match, "COUNT", str(NAMED_MAX))] if match else [worst]
 
 
-def exposition(replies: Sequence[Any], accept: str = "") -> tuple[bytes, str]:
+def exposition(
+    replies: Sequence[Any], accept: str = "", shards: Sequence[Shard] = ()
+) -> tuple[bytes, str]:
     """Return the body and content type for a scrape with this Accept header. Empty
-    ``replies`` means that the server is unreachable."""
+    ``replies`` and ``shards`` mean that the server is unreachable."""
     registry = CollectorRegistry()
-    registry.register(_ReplyCollector(replies))
+    registry.register(_ReplyCollector(replies, shards))
     encode, content_type = choose_encoder(accept)
     return encode(registry), content_type
 
 
 class _ReplyCollector(Collector):
-    def __init__(self, replies: Sequence[Any]) -> None:
+    def __init__(self, replies: Sequence[Any], shards: Sequence[Shard]) -> None:
         self._replies = replies
+        self._shards = shards
 
     def collect(self) -> Iterator[Metric]:
-        yield _gauge("up", "Whether the server is reachable.", int(bool(self._replies)))
+        is_up = bool(self._replies or self._shards)
+        yield _gauge("up", "Whether the server is reachable.", int(is_up))
+        if self._shards:
+            rows = {(str(shard.id),): shard for shard in self._shards}
+            yield from _gauges("shard", [_SHARD_UP], ["shard"], rows)
         if self._replies:
             info, *overviews = self._replies
             yield from _of_server(_fields(info))
@@ -237,15 +246,8 @@ def _of_queues(overviews: Sequence[Overview]) -> Iterator[Metric]:
             states.add_metric([state], count)
     yield states
     yield _gauge("streams_to_look_at", "Streams needing attention.", totals.to_look_at)
-    yield _gauge("waiting_entries", "Entries that wait for a worker.", totals.waiting)
-    yield _gauge("claimed_entries", "Entries that are running.", totals.in_work)
-    yield _gauge("dead_letters", "Entries in dead-letter queues.", totals.dead_letters)
-    help_text = "Age of the oldest unfinished entry."
-    yield _gauge("oldest_entry_age_seconds", help_text, totals.oldest / 1000)
-    help_text = "Enqueue rate over the last minute."
-    yield _gauge("added_entries_per_second", help_text, totals.added_rate)
-    help_text = "Acknowledgement rate over the last minute."
-    yield _gauge("finished_entries_per_second", help_text, totals.finished_rate)
+    if not totals.missing_shards:  # An autoscaler would take a dip for less work.
+        yield from _sums(totals)
 
     streams = {
         _label(each.key): each for overview in overviews for each in overview.rows
@@ -259,11 +261,24 @@ def _of_queues(overviews: Sequence[Overview]) -> Iterator[Metric]:
     yield from _of_lists(overviews)
 
 
+def _sums(totals: Overview) -> Iterator[Metric]:
+    yield _gauge("waiting_entries", "Entries that wait for a worker.", totals.waiting)
+    yield _gauge("claimed_entries", "Entries that are running.", totals.in_work)
+    yield _gauge("dead_letters", "Entries in dead-letter queues.", totals.dead_letters)
+    help_text = "Age of the oldest unfinished entry."
+    yield _gauge("oldest_entry_age_seconds", help_text, totals.oldest / 1000)
+    help_text = "Enqueue rate over the last minute."
+    yield _gauge("added_entries_per_second", help_text, totals.added_rate)
+    help_text = "Acknowledgement rate over the last minute."
+    yield _gauge("finished_entries_per_second", help_text, totals.finished_rate)
+
+
 def _of_lists(overviews: Sequence[Overview]) -> Iterator[Metric]:
     totals = overviews[0].lists
     rows = {(_label(row.key),): row for each in overviews for row in each.lists.rows}
-    yield _gauge("lists", "Lists, including empty ones in use.", totals.count)
-    yield from _gauges("lists", _LIST_GAUGES, [], {(): totals})
+    if not overviews[0].missing_shards:
+        yield _gauge("lists", "Lists, including empty ones in use.", totals.count)
+        yield from _gauges("lists", _LIST_GAUGES, [], {(): totals})
     yield _gauge("lists_unconsumed", "Lists needing attention.", totals.unconsumed)
     yield from _gauges("list", (*_LIST_GAUGES, _UNCONSUMED), ["list"], rows)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from felixresp.client.errors import ReplyError
+from felixresp.client.shards import Shard, ask_shards
 from felixresp.tools.queries.overview import ask_overview
 from felixresp.tools.web.access.login import Login
 from felixresp.tools.web.backend import SignedOut, Unreachable
@@ -19,12 +20,14 @@ class MetricsEndpoint:
 
     async def metrics(self, request: web.Request) -> web.Response:
         replies = []
+        shards: list[Shard] = []
         try:
             async with self._login.basic_auth(request) as server:
-                replies = [await server.ask("INFO")]
-                replies += [
-                    await server.run(ask_overview(*each)) for each in self._overviews
-                ]
+                shards = await server.run(ask_shards())
+                if not shards or any(shard.up for shard in shards):
+                    replies = [await server.ask("INFO")]
+                    for options in self._overviews:
+                        replies.append(await server.run(ask_overview(*options)))
         except SignedOut:
             headers = {"WWW-Authenticate": 'Basic realm="felixresp"'}
             return web.Response(
@@ -33,6 +36,7 @@ class MetricsEndpoint:
         except ReplyError as error:
             return web.Response(status=403, text=str(error))
         except Unreachable:
-            replies = []  # Reported as felixresp_up 0.
-        body, content_type = exposition(replies, request.headers.get("Accept", ""))
+            replies, shards = [], []  # Reported as felixresp_up 0.
+        accept = request.headers.get("Accept", "")
+        body, content_type = exposition(replies, accept, shards)
         return web.Response(body=body, headers={"Content-Type": content_type})

@@ -13,7 +13,7 @@ from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.queues.lookup import MISSING
 from felixresp.tools.web.access.sessions import Session
-from felixresp.tools.web.backend import NotAllowed, Unreachable
+from felixresp.tools.web.backend import NotAllowed, ShardUnreachable, Unreachable
 from felixresp.tools.web.links import link, name_from_url
 from felixresp.tools.web.rendering import Rendering
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, read_values
@@ -65,6 +65,8 @@ class Responses:
         server is unreachable."""
         if isinstance(error, NotAllowed):
             session.cache.clear()
+        if isinstance(error, ShardUnreachable):  # A stale page would blame the server.
+            session.cache.pop(request.raw_path, None)
         page = _cached(session, request.raw_path)
         if isinstance(error, Unreachable) and isinstance(page, Page):
             session.cache.keep(request.raw_path, _Cached(page, _PAGE_S))
@@ -93,6 +95,7 @@ class Responses:
             "is_stale": is_stale,
             "note": _cached(session, _flash_key(request.query.get(_FLASH_ID, ""))),
             "now": page.now,
+            "shards_down": "",
             "token": session.token,
             "user": session.user,
         }
@@ -125,6 +128,9 @@ class Responses:
         if isinstance(error, Unreachable):
             title = f"{self._server} is unreachable"
             text = f"Retrying in {_RELOAD_S} seconds."
+            if isinstance(error, ShardUnreachable):
+                title, _, effect = code.capitalize().partition(", and ")
+                text = f"{effect.capitalize()}. {text}" if effect else text
             return Message(503, title, text, reload_s=_RELOAD_S)
         if isinstance(error, NotAllowed):
             text = f"User {user or 'default'} lacks the permission to view this."

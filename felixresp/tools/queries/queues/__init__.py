@@ -21,6 +21,7 @@ from felixresp.tools.queries.overview import (
     exactly,
     read_overview,
 )
+from felixresp.tools.queries.queues.outages import require_whole
 from felixresp.tools.queries.text_replies import as_bytes
 
 STREAMS_MAX = 1024  # Four times the partitions that a queue can have at once.
@@ -54,9 +55,12 @@ class Queue(Stream):
         return self.partitions or (self,)
 
 
-def find_queue(name: bytes) -> RoundTrips[tuple[Queue | None, int]]:
+def find_queue(
+    name: bytes, *, whole: bool = False
+) -> RoundTrips[tuple[Queue | None, int]]:
     """Return the queue, if it exists, and the server's time. A partition's own key
-    stands for that partition alone."""
+    stands for that partition alone. With ``whole``, raise ShardDown if a part of it may
+    lie in a shard that is down."""
     patterns = [exactly(name)]
     if b"{" not in name:
         patterns.append(exactly(name) + b":{[0-9]*}")
@@ -70,6 +74,9 @@ def find_queue(name: bytes) -> RoundTrips[tuple[Queue | None, int]]:
         msg = f"the queue has more than {STREAMS_MAX:,} partitions: name one of them"
         raise ReplyError(msg)
     streams.sort(key=lambda row: (len(row.key), row.key))
+    if whole:
+        down = list(dict.fromkeys(s for one in overviews for s in one.missing_shards))
+        require_whole(name, [stream.key for stream in streams], down)
     return as_queue(name, streams) if streams else None, overviews[-1].now
 
 

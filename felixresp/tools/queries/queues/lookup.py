@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named
 from felixresp.client.round_trips import RoundTrips
+from felixresp.client.shards import Shard, ShardDown, ask_shards, down_text
 from felixresp.clock import SystemClock
-from felixresp.tools.queries.overview import Group, Stream
+from felixresp.tools.queries.overview import Group, Stream, exactly
 from felixresp.tools.queries.queues import (
     Queue,
     ask_each_if_possible,
+    ask_queues,
     find_queue,
     keys_with,
 )
+from felixresp.tools.queries.queues.outages import require_whole
 
 # How the errors for a missing stream or group begin.
 MISSING = "No such", "NOGROUP", "The XGROUP subcommand requires"
@@ -67,12 +71,12 @@ def find_group(
 ) -> RoundTrips[QueueGroup | None]:
     """Find a queue with this group, or with its first one if ``group`` is None.
 
-    XOVERVIEW may be refused, to this user or for a shard that is down. If its error is
-    ``tolerated``, the stream with the queue's name stands for the queue.
+    XOVERVIEW may be refused, to this user or by an older router that lacks a shard. If
+    its error is ``tolerated``, the stream with the queue's name stands for the queue.
     """
     overview_error = ""
     try:
-        queue, now = yield from find_queue(name)
+        queue, now = yield from find_queue(name, whole=True)
     except tolerated as error:
         overview_error = str(error)
         queue, now = (yield from _own_stream(name)), SystemClock().wall_ms()
@@ -82,6 +86,21 @@ def find_group(
     if group is None:
         group = queue.groups[0].name if queue.groups else b""
     return QueueGroup(queue, group, now, overview_error)
+
+
+def check_shards(name: bytes | None) -> RoundTrips[list[Shard]]:
+    """Return the shards that are down. Each tool and page begins with this, and
+    passes the queue that it is about: ShardDown is raised if no other shard has it."""
+    shards = yield from ask_shards()
+    down = [shard for shard in shards if not shard.up]
+    if down and down == shards:
+        raise ShardDown(down_text(down))
+    if down and name:
+        with suppress(ReplyError):  # The user may lack XOVERVIEW.
+            found = yield from ask_queues("MATCH", exactly(name), "COUNT", 1)
+            if not (found.streams or found.lists.count):
+                require_whole(name, [], found.missing_shards)
+    return down
 
 
 def _own_stream(name: bytes) -> RoundTrips[Queue]:

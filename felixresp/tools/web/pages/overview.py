@@ -108,7 +108,7 @@ async def overview(visit: Visit) -> Page:
 
 def _no_match(found: Overview, search: str, others: list[Database]) -> str:
     """Return the headline of a search that has found nothing, or else none."""
-    if not search or found.streams or found.lists.count:
+    if not search or found.streams or found.lists.count or found.missing_shards:
         return ""
     where = " in this database" if others else ""
     return f"No queue{where} has “{search}” in its name"
