@@ -9,6 +9,7 @@ from typing import Any
 
 import redis
 
+from felixresp.client.fail_fast import on_connect
 from felixresp.worker.client import is_transient
 
 
@@ -17,6 +18,10 @@ class UnavailableError(redis.ConnectionError, redis.ResponseError):
 
 
 class Connection(redis.Connection):
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        kwargs["redis_connect_func"] = on_connect
+        super().__init__(*args, **kwargs)  # type: ignore[no-untyped-call]
+
     def read_response(self, *args: Any, **kwargs: Any) -> Any:
         try:
             return super().read_response(*args, **kwargs)

@@ -18,6 +18,7 @@ from felixresp.celery.attempts import Attempt
 from felixresp.celery.entries import Claim, Entry
 from felixresp.celery.heartbeat import Heartbeat
 from felixresp.celery.heartbeat_process import Command
+from felixresp.celery.postponed import unless_shard_down
 from felixresp.celery.streams import Streams, is_full
 from felixresp.worker.client import is_transient
 
@@ -72,7 +73,8 @@ class Deliveries:
             deliveries = [self._add(entry, polled_at) for entry in new]
         for delivery in deliveries:
             if delivery.attempt.needs_refund and self._is_claimed(delivery):
-                delivery.attempt.refund(self._streams, delivery.claim)
+                with unless_shard_down():
+                    delivery.attempt.refund(self._streams, delivery.claim)
         return new
 
     def _adopt(self, claim: Claim) -> bool:
@@ -119,10 +121,14 @@ class Deliveries:
             return False
         queue, entry_id, consumer = delivery.claim
         try:
-            return self._streams.heartbeat(queue, consumer, self._timeout_s, entry_id)
+            with unless_shard_down():
+                return self._streams.heartbeat(
+                    queue, consumer, self._timeout_s, entry_id
+                )
         except RedisError as error:
             self._has_failed = is_transient(error) and not is_full(error)
             return not self._has_failed
+        return False
 
     def ack(self, tag: Claim, failure: str | bytes = "") -> None:
         delivery = self._remove(tag)
@@ -152,8 +158,9 @@ class Deliveries:
         is_sent = False
         try:
             if self._is_connected:
-                self._streams.send(claim.queue, *commands)
-                is_sent = True
+                with unless_shard_down():
+                    self._streams.send(claim.queue, *commands)
+                    is_sent = True
         except RedisError as error:
             if not (is_transient(error) or is_full(error)):
                 raise

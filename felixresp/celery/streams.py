@@ -17,6 +17,7 @@ from redis import ConnectionPool, OutOfMemoryError, RedisError, ResponseError
 
 from felixresp.celery.entries import Claim, Entry
 from felixresp.celery.heartbeat_process import Command, heartbeat_command
+from felixresp.celery.postponed import unless_shard_down
 from felixresp.job_format import (
     CELERY_FOLLOW_MAX_MS,
     CELERY_IN_FLIGHT_MAX,
@@ -123,7 +124,7 @@ class Streams:
                 raise ValueError(msg)
             if not update:
                 return
-        elif self._call("EXISTS", *(f"{key}{Channel.sep}{n}" for n in PRIORITY_STEPS)):
+        elif self._has_priority_lists(key):
             raise _list_in_the_way(queue)
         expiry_ms = self.expiry_ms.get(queue)
         stream = "XCFGSET", key, "DUE-FIELD", "run_after", "RETENTION", "QUEUE"
@@ -134,6 +135,14 @@ class Streams:
             # A worker must start on a full server, if need be without a reply queue.
             if not (update and (found or expiry_ms) and is_full(error)):
                 raise
+
+    def _has_priority_lists(self, key: str) -> bool:
+        """They may lie in any shard. One that is down must not block this queue."""
+        for step in PRIORITY_STEPS:
+            with unless_shard_down():
+                if self._call("EXISTS", f"{key}{Channel.sep}{step}"):
+                    return True
+        return False
 
     def _checked_settings(self, key: str) -> dict[str, object]:
         """Try them on a stream that nobody sees, since a transaction undoes nothing."""

@@ -9,7 +9,8 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
+from functools import partial
 from queue import Empty
 from typing import Any
 
@@ -29,9 +30,13 @@ from felixresp.celery.entries import (
     words_of,
 )
 from felixresp.celery.pools import is_shutting_down
+from felixresp.celery.postponed import Postponed, unless_shard_down
 from felixresp.celery.streams import Streams, consumer_name, is_full, is_missing
 
 _POLL_COUNT_MAX = 100
+# For a shard that is down, at each of kombu's four tries: they must outlast a restart.
+_PUBLISH_WAIT_S = 2.5
+_PUBLISH_PAUSE_S = 0.25
 _UNDECLARED_REPLIES_MS = 86_400_000  # Celery's default for result_expires.
 _LIST_OPTIONS = "ack_emulation", "priority_steps"
 _REJECTED = (
@@ -91,6 +96,7 @@ class Channel(redis.Channel):
     socket_keepalive = True
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
+        self._postponed = Postponed()
         super().__init__(*args, **kwargs)
         if not isinstance(self.group_settings, Mapping):
             msg = 'group_settings must be a dict, such as {"rate": "100 1000"}'
@@ -130,6 +136,42 @@ class Channel(redis.Channel):
     def prepare_queue_arguments(self, arguments: Any, **kwargs: Any) -> Any:
         return to_rabbitmq_queue_arguments(arguments, **kwargs)
 
+    def queue_declare(
+        self, queue: str | None = None, passive: bool = False, **kwargs: Any
+    ) -> Any:
+        """Without its shard a queue's size is unknown."""
+        with nullcontext() if passive or not queue else unless_shard_down():
+            return super().queue_declare(queue, passive, **kwargs)
+        return virtual.base.queue_declare_ok_t(queue, None, 0)
+
+    def queue_delete(self, queue: str, *args: Any, **kwargs: Any) -> None:
+        self._postponed.forget(queue)
+        is_temporary = queue in self.auto_delete_queues
+        with unless_shard_down() if is_temporary else nullcontext():
+            super().queue_delete(queue, *args, **kwargs)
+
+    def basic_publish(
+        self, message: Message, exchange: str, routing_key: str, **kwargs: Any
+    ) -> Any:
+        send = super().basic_publish
+
+        def publish() -> Any:  # With a copy, since kombu encodes the body in place.
+            return send({**message}, exchange, routing_key, **kwargs)
+
+        is_routed = bool(exchange) and self.typeof(exchange).type != "fanout"
+        # A reply to a control command is sent from the worker's loop, and cannot wait.
+        is_control_reply = is_routed and exchange.endswith(".pidbox")
+        give_up_at = time.monotonic() + _PUBLISH_WAIT_S
+        while True:
+            self._postponed.retry(at_once=is_routed)  # Routing needs the bindings.
+            if time.monotonic() >= give_up_at and not is_control_reply:
+                return publish()
+            with unless_shard_down():
+                return publish()
+            if is_control_reply:
+                return None
+            time.sleep(_PUBLISH_PAUSE_S)
+
     def _new_queue(self, queue: str, auto_delete: bool = False, **kwargs: Any) -> None:
         """Whether it needs a stream shows later: a fanout queue does not."""
         # With the arguments, kombu would run Lua, which needs a password.
@@ -141,6 +183,10 @@ class Channel(redis.Channel):
     def _queue_bind(
         self, exchange: str, routing_key: str, pattern: str, queue: str
     ) -> None:
+        binding = exchange, routing_key, pattern
+        self._postponed.run(queue, binding, partial(self._bind, *binding, queue))
+
+    def _bind(self, exchange: str, routing_key: str, pattern: str, queue: str) -> None:
         try:
             if self.typeof(exchange).type != "fanout":
                 self.streams.set_up(queue)
@@ -171,21 +217,35 @@ class Channel(redis.Channel):
 
     def basic_consume(self, queue: str, no_ack: bool, *args: Any, **kwargs: Any) -> Any:
         if queue not in self._fanout_queues:
-            self.streams.set_up(queue, update=True)
+            self._set_up(queue)
         self._no_ack[queue] = no_ack
         return super().basic_consume(queue, no_ack, *args, **kwargs)
+
+    def _set_up(self, queue: str) -> None:
+        step = partial(self.streams.set_up, queue, update=True)
+        self._postponed.run(queue, "set up", step)
+
+    def _prepare_poll(self, queue: str) -> None:
+        if self.streams.expiry_ms.get(queue):
+            self.streams.renew(queue)
+        if self.deliveries:
+            self.deliveries.announce([queue], self._consumer)
+
+    def _may_poll(self, queue: str) -> bool:
+        if self._postponed.has(queue, "set up"):
+            return False
+        return self._postponed.run(queue, "poll", partial(self._prepare_poll, queue))
 
     def _brpop_start(self, timeout: float | None = None) -> None:
         if not (queues := self._queue_cycle.consume(len(self.active_queues))):
             return
         self.streams.settle()
-        for queue in filter(self.streams.expiry_ms.get, queues):
-            self.streams.renew(queue)
+        self._postponed.retry()
         connection = self.client.connection
         if connection._sock is not self._poll_socket:
             self._poll_socket, self._consumer = connection._sock, consumer_name()
-        if self.deliveries:
-            self.deliveries.announce(queues, self._consumer)
+        if not (queues := list(filter(self._may_poll, queues))):
+            return
         count = min(self.qos.can_consume_max_estimate() or 1, _POLL_COUNT_MAX)
         if "can_consume" in vars(self.qos):  # worker_disable_prefetch has replaced it.
             count = 1
@@ -204,7 +264,7 @@ class Channel(redis.Channel):
             if not is_missing(error):
                 raise
             for queue in self.active_queues:
-                self.streams.set_up(queue, update=True)
+                self._set_up(queue)
             reply = None
         finally:
             self._in_poll = None

@@ -17,7 +17,9 @@ from typing import Any, NamedTuple, ParamSpec, TypeVar
 import redis
 from redis.exceptions import AuthenticationError, RedisError, ResponseError
 
+from felixresp.client.fail_fast import on_connect
 from felixresp.client.round_trips import Command
+from felixresp.client.shards import is_shard_down
 from felixresp.tasks.errors import seconds
 from felixresp.worker.client import is_transient, packed, pool_options
 
@@ -74,6 +76,7 @@ class ConnectionPool:
             raise ValueError(msg)
         self.url = url
         options = pool_options(url, redis.connection)
+        options["redis_connect_func"] = on_connect
         self._connect = partial(options.pop("connection_class"), **options)
         self._timeout_s: float = options["socket_timeout"]
         self.encode: Callable[[Any], bytes] = self._connect().encoder.encode
@@ -128,8 +131,11 @@ class ConnectionPool:
 
     def _send_once(self, commands: Sequence[Command], then: _Then) -> list[Any]:
         for connection in self._take_idle():
-            with suppress(redis.ConnectionError):  # It was closed while idle.
+            try:
                 return self._exchange(connection, commands, then)
+            except redis.ConnectionError as error:
+                if is_shard_down(error):  # Else it was closed while idle.
+                    raise
         return self._exchange(self._connect(), commands, then)
 
     def _exchange(

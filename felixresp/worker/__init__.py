@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -34,6 +34,7 @@ from felixresp.worker.signals import independent_children, on_stop_signal
 
 __all__ = ["Job", "Worker", "partition_for", "partition_keys"]
 
+_SETTLE_S = 3.0  # For an ack, before its slot goes to another partition.
 CLAIM_MS = 30_000  # Visibility timeout: a killed worker's jobs return after this.
 RENEW_S = 10.0  # The heartbeat interval.
 
@@ -220,6 +221,7 @@ class _Queue:
         }
         self._poller = Poller(self, entry.streams)
         self._running: set[asyncio.Task[None]] = set()
+        self._without_slot: set[object] = set()  # Of those tasks: see _settling().
 
     async def run(self) -> None:
         polls = map(self._poller.follow, self._registration.streams)
@@ -231,7 +233,7 @@ class _Queue:
         return self._worker._stopping
 
     def free_slots(self) -> int:
-        return self._registration.at_once - len(self._running)
+        return self._registration.at_once - len(self._running) + len(self._without_slot)
 
     async def poll(self, stream: str, count: int, *, block: bool) -> list[Entry]:
         return await self._consumers[stream].poll(count, block=block) or []
@@ -249,6 +251,24 @@ class _Queue:
 
     def _finish(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
+        self._without_slot.discard(task)
+        self._poller.wake()
+
+    @contextmanager
+    def _settling(self) -> Iterator[None]:
+        """A job that waits for its shard leaves its slot to the other partitions."""
+        if len(self._consumers) == 1:
+            yield
+            return
+        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        timer = loop.call_later(_SETTLE_S, self._free_slot_of, task)
+        try:
+            yield
+        finally:
+            timer.cancel()
+
+    def _free_slot_of(self, task: object) -> None:
+        self._without_slot.add(task)
         self._poller.wake()
 
     async def _handle(self, consumer: Consumer, entry: Entry) -> None:
@@ -261,9 +281,11 @@ class _Queue:
             if failure := await self._handlers.call(partial(handler.function, job)):
                 failure.log(consumer.stream, id_)
                 mode = "FATAL" if failure.is_one_of(handler.give_up_on) else "FAIL"
-                await _nack(consumer, entry, mode, "REASON", failure.reason)
+                with self._settling():
+                    await _nack(consumer, entry, mode, "REASON", failure.reason)
             else:
-                await consumer.ack(id_)
+                with self._settling():
+                    await consumer.ack(id_)
         except Stopped as error:
             warn(
                 "%s %s is done but may be redelivered: %s", consumer.stream, id_, error

@@ -16,6 +16,7 @@ from typing import Any
 
 import hiredis
 
+from felixresp.client.shards import is_shard_down
 from felixresp.client.url import ServerUrl
 from felixresp.redaction import newline_warning, url_password_ends_in_newline
 from felixresp.system.extras import install_hint
@@ -25,6 +26,8 @@ try:
     from redis import exceptions
     from redis.asyncio import connection
     from redis.exceptions import RedisError, ResponseError
+
+    from felixresp.client.fail_fast import on_async_connect
 except ModuleNotFoundError as error:
     _MSG = f"felixresp.worker needs redis-py: {install_hint('tools')}"
     raise ImportError(_MSG) from error
@@ -75,11 +78,13 @@ class Client:
     ) -> None:
         """Raises ValueError for an invalid URL."""
         options = pool_options(url, connection)
+        options["redis_connect_func"] = on_async_connect
         self._connect = partial(options.pop("connection_class"), **options)
         self._idle: list[Any] = []  # redis-py's pool and pipeline take much more CPU.
         self._is_stopping = is_stopping
         self._outage_max_s = math.inf if never_gives_up else _OUTAGE_MAX_S
         self._outage_logged = False
+        self._shards_logged: set[str] = set()
         self._has_timed_out = False
         self.lost_replies = 0  # Requests that the server may have run unnoticed.
         self.is_closed = False
@@ -133,14 +138,12 @@ class Client:
                 # each would cost the claims.
                 is_silent = isinstance(error, exceptions.TimeoutError)
                 send = self._send_anew if is_silent else self.send_once
-                deadline = deadline or now() + self._outage_max_s
+                # To give up on one shard would stop the queues of the others too.
+                if not deadline or is_shard_down(error):
+                    deadline = now() + self._outage_max_s
                 if now() >= deadline:
                     raise
-                if not self._outage_logged:
-                    self._outage_logged = True
-                    limit_s = self._outage_max_s
-                    how_long = "" if math.isinf(limit_s) else f" for {limit_s:.0f} s"
-                    warn("the server is unavailable, retrying%s: %s", how_long, error)
+                self._log_outage(error)
                 await asyncio.sleep(_RETRY_S)
             else:
                 if deadline:
@@ -150,8 +153,11 @@ class Client:
     async def send_once(self, commands: Sequence[Command]) -> list[Any]:
         """Like send(), but an outage raises its error."""
         while self._idle:
-            with suppress(exceptions.ConnectionError):  # It was closed while idle.
+            try:
                 return await self._exchange(self._idle.pop(), commands)
+            except exceptions.ConnectionError as error:
+                if is_shard_down(error):  # Else it was closed while idle.
+                    raise
         return await self._send_anew(commands)
 
     async def _send_anew(self, commands: Sequence[Command]) -> list[Any]:
@@ -180,9 +186,21 @@ class Client:
                 raise reply
         return replies
 
+    def _log_outage(self, error: Exception) -> None:
+        if is_shard_down(error):
+            if str(error) not in self._shards_logged:
+                self._shards_logged.add(str(error))
+                warn("%s: its queues wait, and the others go on", error)
+        elif not self._outage_logged:
+            limit_s = self._outage_max_s
+            how_long = "" if math.isinf(limit_s) else f" for {limit_s:.0f} s"
+            warn("the server is unavailable, retrying%s: %s", how_long, error)
+        self._outage_logged = True
+
     def _end_outage(self) -> None:
         if self._outage_logged:
             self._outage_logged = False
+            self._shards_logged.clear()
             warn("the server is available again")
 
 

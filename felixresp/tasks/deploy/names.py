@@ -7,8 +7,10 @@ import re
 from redis.exceptions import ResponseError
 
 from felixresp.client.round_trips import RoundTrips, fields_of
+from felixresp.client.shards import ask_down_shards, down_text, lies_in
 from felixresp.job_format import CELERY_FOLLOW_MAX_MS, GROUP
 from felixresp.tasks.queues import Queue
+from felixresp.worker.failures import warn
 
 _BINDINGS = "_kombu.binding."  # With an exchange's name: the set of its queues.
 _SEPARATOR = "\x06\x16"  # The queue's name is the last part of a member.
@@ -17,7 +19,8 @@ _PAGES_MAX = 100
 
 
 def check_name(queue: Queue, stream: str) -> RoundTrips[None]:
-    """Raises ResponseError. What the user may not look at counts as absent."""
+    """Raises ResponseError. What the user may not look at counts as absent, and so
+    does what lies in a shard that is down."""
     if stream != queue.name:
         return
     # That the key exists is not enough: a list may be gone a moment later.
@@ -49,11 +52,14 @@ def check_name(queue: Queue, stream: str) -> RoundTrips[None]:
 
 def _celery_bindings(name: str) -> RoundTrips[str | None]:
     """The usual exchanges come first, since a large database is not searched whole."""
+    if down := (yield from ask_down_shards()):
+        text = "%s: creating the queue %s without checking there whether Celery uses it"
+        warn(text, down_text(down), name)
     keys, cursor = [_BINDINGS + name, f"{_BINDINGS}celery"], "0"
     for _ in range(_PAGES_MAX):
         (page,) = yield [("SCAN", cursor, "MATCH", f"*{_BINDINGS}*", "COUNT", _PAGE)]
         cursor, found = page if isinstance(page, list) else ("0", [])
-        keys += found
+        keys = [key for key in keys + found if not lies_in(down, key)]
         replies = yield [("SMEMBERS", key) for key in keys]
         for key, members in zip(keys, replies, strict=True):
             prefix = key.partition(_BINDINGS)[0]  # Celery's global_keyprefix.

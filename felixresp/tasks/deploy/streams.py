@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import cache
 
 from felixresp.client.partitions import PARTITIONS_MAX, partition_keys
 from felixresp.client.round_trips import RoundTrips, ask, fields_of
+from felixresp.client.shards import Shard, lies_in
 from felixresp.job_format import side_key
 from felixresp.tasks.connection import ConnectionPool
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, read_marks
@@ -32,6 +33,12 @@ def find_others(queue: Queue, known: Collection[str] = ()) -> RoundTrips[list[st
         if not (isinstance(first, list) and first and "task" in fields_of(first[0][1]))
     }
     return [key for key in keys if key not in foreign]
+
+
+def others_in(shards: Sequence[Shard], queue: Queue) -> list[str]:
+    """The keys that ``find_others`` would look for in these shards."""
+    keys = [queue.name, *_partitions(queue.name)] if shards else []
+    return [key for key in keys if lies_in(shards, key)]
 
 
 def with_jobs(streams: list[str]) -> RoundTrips[list[str]]:

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from redis.exceptions import NoPermissionError
 
 from felixresp.client.round_trips import Command, RoundTrips, arun_trips
+from felixresp.client.shards import is_shard_down
 from felixresp.tasks import producer
 from felixresp.tasks.app import App
 from felixresp.tasks.deploy.names import check_name
@@ -163,12 +164,14 @@ class ReconcileLoop:
 
     @contextmanager
     def _logging_errors(self, action: str) -> Iterator[None]:
-        """Polls report an outage. Another error is logged when it first appears."""
+        """Polls report an outage, but not that of a shard without streams of theirs.
+        Another error is logged when it first appears."""
         try:
             yield
         except (RedisError, OSError, Stopped, ValueError, LookupError) as error:
             self._reconciler.note_outage()
-            if not is_transient(error) and self._refusals.get(action) != str(error):
+            is_reported = is_transient(error) and not is_shard_down(error)
+            if not is_reported and self._refusals.get(action) != str(error):
                 self._refusals[action] = str(error)
                 log.warning(
                     "%s: cannot %s, retrying: %s", self.queue.name, action, error
