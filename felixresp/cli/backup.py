@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import argparse
 import os
-import re
 import signal
 import stat
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from felixresp.cli.backup_download import Source, chunks, start
 from felixresp.cli.failures import Parser, fail, warn
-from felixresp.cli.output.progress import Report
 from felixresp.cli.server_argument import add_server_argument, is_server_url, server_url
+from felixresp.cli.shards.snapshots import shard_ports, start_all, synchronize
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.clock import SystemClock, seconds
 from felixresp.redaction import may_hold_password
 from felixresp.server.config_files.atomic_write import replacing
 from felixresp.storage.base import StoreError
@@ -36,7 +35,7 @@ from felixresp.storage.checkpoint.missing_payloads import (
 from felixresp.storage.checkpoint.older_backup import keep_older
 from felixresp.system.files import fdatasync, fsync, locked_directory, sync_directory
 from felixresp.system.gradual_delete import freed_in_steps
-from felixresp.tools.queries.connection import Client, checked
+from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.endpoint import Endpoint
 
 _DESCRIPTION = (
@@ -48,14 +47,9 @@ _PASSWORD = "FELIXRESP_PASSWORD"
 _SYNC_BYTES = 2 * 2**20
 _STDOUT = 1
 _UNFINISHED = ".unfinished"
-_POLL_S = 0.02  # The longest polling interval, as while a checkpoint is written.
-_START_S = 30.0  # How long a shard that answers TRYAGAIN is asked.
-_ENDED = re.compile(r"The backup was ended \((.*)\): ")
-_DAMAGE = "restore a backup"  # In each report of damage, which a retry would meet too.
-_EACH_SHARD = "each shard has a BACKUP"  # A router's refusal.
-_UPGRADE = (
-    "a node runs an earlier release, which cannot back up shards in PostgreSQL:"
-    " upgrade all nodes, or use pg_dump --schema='felixresp*'"
+_SEVERAL_MOMENTS = (
+    "a node runs an earlier release, so each shard's file is of its own moment, and a"
+    " job that moved between shards meanwhile may be missing: upgrade all nodes"
 )
 
 
@@ -111,22 +105,16 @@ def _back_up(server: Endpoint, name: str) -> tuple[_Written, bool]:
     if not server.is_felixresp:
         msg = f"{server.name} is not a felixresp server: use its own backup tools"
         raise FatalError(msg)
-    if ports := _shard_ports(server):
+    if ports := shard_ports(server):
         return _replace_folder(server, ports, name), False
     stream = _open_stream(name)
     if stream is None:
-        written = _replace(server, Path(name))
+        start(server)  # First, so that a concurrent run never touches our file.
+        (written,) = _replace({Source(server): Path(name)})
     else:
         with stream:
             written = _send(server, stream)
     return written, stream is not None
-
-
-def _shard_ports(server: Client) -> list[int]:
-    reply = _ask_patiently(server, "SHARDS")
-    if isinstance(reply, ReplyError) and str(reply).endswith("syntax error"):
-        return []  # An earlier release.
-    return list(checked([reply])[0])
 
 
 def _replace_folder(server: Client, ports: list[int], name: str) -> _Written:
@@ -140,10 +128,10 @@ def _replace_folder(server: Client, ports: list[int], name: str) -> _Written:
         with suppress(StoreError):
             kept = read_index(folder)
         try:
-            shards = [
-                _back_up_shard(server, ports, id_, file)
-                for id_, file in enumerate(files)
-            ]
+            with ExitStack() as connections:
+                sources = start_all(server, ports, connections)
+                is_one_moment = synchronize(sources)
+                shards = _replace(dict(zip(sources, files, strict=True)))
             missing = [each for shard in shards for each in shard.missing]
             older = keep_older(folder, missing)
             kept = [*kept, *files]  # The index may name either, if replacing it fails.
@@ -157,6 +145,8 @@ def _replace_folder(server: Client, ports: list[int], name: str) -> _Written:
             for path in set(backup_files(folder)).difference(kept):
                 with freed_in_steps(path):
                     path.unlink()
+    if not is_one_moment:
+        warn(_SEVERAL_MOMENTS)
     return _Written(sum(shard.size for shard in shards), missing, older)
 
 
@@ -169,38 +159,6 @@ def _locked(folder: Path) -> Iterator[None]:
             msg = f"another backup is being written to {folder}"
             raise FatalError(msg) from None
         yield
-
-
-def _back_up_shard(server: Client, ports: list[int], id_: int, file: Path) -> _Written:
-    """A router passes the request on, and a shard redirects it."""
-    start = f"{id_}/{len(ports)}"
-    try:
-        return _replace(server, file, start)
-    except ReplyError as error:
-        reply = str(error)
-    if reply.startswith("MOVED "):
-        host, _, port = reply.rsplit(maxsplit=1)[-1].rpartition(":")
-        with closing(_connect(server, int(port), host)) as shard:
-            return _replace(shard, file, start)
-    if not reply.endswith("syntax error"):
-        msg = f"shard {id_} cannot be backed up: {reply}"
-        raise FatalError(msg)
-    with closing(_connect(server, ports[id_])) as shard:  # An earlier release.
-        if (found := _shard_ports(shard)) != ports:
-            msg = f"{shard.name} is not a shard of {server.name}, or the shards changed"
-            raise FatalError(msg if found else _UPGRADE)
-        return _replace(shard, file)
-
-
-def _connect(server: Client, port: int, host: str = "") -> Client:
-    try:
-        return server.at_port(port, host)
-    except FatalError as error:
-        msg = (
-            f"{error}; that is a shard's own port, which has TLS if the node has a"
-            " tls-port: see that the shard is up, and can be reached from here"
-        )
-        raise FatalError(msg) from None
 
 
 def _open_stream(name: str) -> BinaryIO | None:
@@ -228,9 +186,9 @@ def _send(server: Client, stream: BinaryIO) -> _Written:
     if stream.isatty():
         msg = "a backup is not written to a terminal: name a file, or use a pipe"
         raise FatalError(msg)
-    _start(server, "START")
+    start(server)
     size, reader = 0, ChunkReader()
-    for chunk in _chunks(server):
+    for _, chunk in chunks([Source(server)]):
         size += stream.write(chunk)
         reader.add(chunk)
     stream.flush()
@@ -240,9 +198,25 @@ def _send(server: Client, stream: BinaryIO) -> _Written:
     return _Written(size, reader.inventory.missing())
 
 
-def _replace(server: Client, path: Path, start: str = "START") -> _Written:
-    # Start first, so that a concurrent run is refused before it touches our file.
-    _start(server, start)
+def _replace(paths: Mapping[Source, Path]) -> list[_Written]:
+    with ExitStack() as stack:
+        files = {
+            source: stack.enter_context(_new_file(path))
+            for source, path in paths.items()
+        }
+        synced = dict.fromkeys(files, 0)
+        for source, chunk in chunks(list(files)):
+            file = files[source]
+            file.write(chunk)
+            if file.tell() - synced[source] > _SYNC_BYTES:
+                file.flush()
+                fdatasync(file.fileno())
+                synced[source] = file.tell()
+        return [_verify(files[source], path) for source, path in paths.items()]
+
+
+@contextmanager
+def _new_file(path: Path) -> Iterator[BinaryIO]:
     stale = Path(os.path.realpath(path) + _UNFINISHED)
     with freed_in_steps(stale):
         stale.unlink(missing_ok=True)
@@ -251,60 +225,10 @@ def _replace(server: Client, path: Path, start: str = "START") -> _Written:
         freed_in_steps(path),
         replacing(path, _UNFINISHED, 0o666, follow_hard_links=False) as file,
     ):
-        synced = 0
-        for chunk in _chunks(server):
-            file.write(chunk)
-            if file.tell() - synced > _SYNC_BYTES:
-                file.flush()
-                fdatasync(file.fileno())
-                synced = file.tell()
-        file.flush()
-        missing = BackupFile(Path(file.name)).missing  # Verifies; raises StoreError.
-        return _Written(file.tell(), missing, keep_older(path, missing))
+        yield file
 
 
-def _start(server: Client, start: str) -> None:
-    if isinstance(reply := _ask_patiently(server, start), ReplyError):
-        if str(reply).startswith(_EACH_SHARD):  # Although BACKUP SHARDS named none.
-            raise FatalError(_UPGRADE)
-        raise reply
-
-
-def _ask_patiently(server: Client, word: str) -> object:
-    """The reply to BACKUP, or its error, after a failover or a split has ended."""
-    give_up_s = seconds() + _START_S
-    while True:
-        (reply,) = server.ask_all([("BACKUP", word)])
-        if not str(reply).startswith("TRYAGAIN") or seconds() > give_up_s:
-            return reply
-        SystemClock().sleep(10 * _POLL_S)
-
-
-def _chunks(server: Client) -> Iterator[bytes]:
-    clock, report, pause_s = SystemClock(), Report(), 0.0
-    while (chunk := _read(server)) != b"":
-        if chunk is None:
-            pause_s = min(2 * pause_s + 0.001, _POLL_S)
-            clock.sleep(pause_s)
-        else:
-            pause_s = 0.0
-            report.count("bytes", len(chunk))
-            yield chunk
-
-
-def _read(server: Client) -> bytes | None:
-    try:
-        chunk: bytes | None = server.ask("BACKUP", "READ")
-    except (FatalError, ReplyError) as error:
-        reason = str(error)
-        if ended := _ENDED.match(reason):
-            reason = ended[1]
-        elif reason.startswith("There is no backup"):  # A router has reconnected.
-            reason = "the server has restarted or failed over"
-        elif reason.startswith(_EACH_SHARD):
-            reason = _UPGRADE
-        msg = f"the backup was not completed: {reason}"
-        if _DAMAGE not in reason:
-            msg += "; run it again"
-        raise FatalError(msg) from None
-    return chunk
+def _verify(file: BinaryIO, replaced: Path) -> _Written:
+    file.flush()
+    missing = BackupFile(Path(file.name)).missing  # Raises StoreError.
+    return _Written(file.tell(), missing, keep_older(replaced, missing))

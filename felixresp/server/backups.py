@@ -3,20 +3,29 @@
 The client requests a checkpoint and then reads it in chunks while the server keeps
 running. Until then the store must keep the snapshot's pages or rows, and grows, so
 only one backup runs at a time, and a slow one is aborted.
+
+For a backup of several shards the client chooses the snapshot's moment: see
+cli/shards/snapshots.py. Other checkpoints are held back before, so that this one can
+begin at once. It is written after the pause, and opened before the next replaces it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from enum import Enum, auto
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from felixresp.commands.error_texts import CommandError, save_failed
 from felixresp.config import MiB
 from felixresp.log import log_line
+from felixresp.server.backup_pause import BackupPause
 from felixresp.storage.base import Corrupt, NoAnswer
 from felixresp.storage.checkpoint.backup_file import write_chunks
+from felixresp.storage.checkpoint.checkpointer import Checkpointer
 from felixresp.storage.checkpoint.image import Reader
+from felixresp.storage.formats.records import State
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.shared import SharedStore
 from felixresp.system.out_of_memory import describe_error
@@ -25,16 +34,27 @@ if TYPE_CHECKING:
     from felixresp.server.dataset import Dataset
 
 _IDLE_TIMEOUT_MS = 60_000
+_HOLD_MS = 5000  # How long checkpoints wait for a silent client.
 _GROWTH_BYTES = 1024 * MiB
 
 _BACKUP_RUNNING = b"ERR Another client makes a backup: wait until it is done"
 _BACKUP_NOT_BEGUN = b"ERR There is no backup to read: begin with BACKUP START"
 _PRUNING = b"TRYAGAIN The shard is still dropping the keys that a split has moved"
+_NOT_RESUMED = b"ERR The backup has no snapshot until BACKUP RESUME has returned 1"
+
+
+class _Step(Enum):
+    STARTED = auto()  # Any checkpoint from now on will do.
+    PREPARING = auto()
+    PAUSED = auto()
+    RESUMED = auto()
 
 
 class Backups:
     def __init__(self, dataset: Dataset) -> None:
+        self.pause = BackupPause()
         self._dataset = dataset
+        self._step = _Step.STARTED
         self._client_id = 0  # The client that is making a backup; 0 for none.
         self._pieces: Iterator[bytes | None] | None = None
         self._keyspace: object = None  # The one whose checkpoint was requested.
@@ -54,15 +74,52 @@ class Backups:
         self._client_id, self._read_ms = client_id, now_ms
         self._keyspace = self._dataset.keyspace
 
-    def read(self, client_id: int, now_ms: int) -> bytes | None:
-        """The next chunk: empty at the end, None while it is not there yet."""
+    def check_owner(self, client_id: int) -> None:
+        is_reloaded = self._dataset.keyspace is not self._keyspace
+        if self._client_id == client_id and self._pieces is None and is_reloaded:
+            self._abort("the server has loaded its data again")  # Without the request.
         if self._client_id != client_id:
             raise CommandError(self._abort_error or _BACKUP_NOT_BEGUN)
+
+    def prepare(self, client_id: int, now_ms: int) -> bool:
+        self.check_owner(client_id)
+        self._drop_snapshot()
+        self._step, self._read_ms = _Step.PREPARING, now_ms
+        checkpointer = self._checkpointer
+        if checkpointer.failing:
+            raise CommandError(save_failed(self._dataset.store.write_error()))
+        checkpointer.held = True
+        return self._can_pause(now_ms) and not checkpointer.due
+
+    def take_snapshot(
+        self, client_id: int, now_ms: int, lift: Callable[[], None]
+    ) -> int | None:
+        """Begin the checkpoint if that is possible, and return until when the caller
+        must pause writes. ``lift`` ends that pause early."""
+        self._dataset.committer.commit()  # First, as this may begin a checkpoint.
+        if client_id != self._client_id or not self._can_pause(now_ms):
+            return None
+        self._checkpointer.begin()
+        self._checkpointer.on_end = self._open_snapshot
+        self._dataset.tick_soon()
+        self._step = _Step.PAUSED
+        return self.pause.begin(now_ms, lift)
+
+    def resume(self, client_id: int, now_ms: int) -> bool:
+        self.check_owner(client_id)
+        if has_lasted := self.pause.end(now_ms):
+            self._step = _Step.RESUMED
+        return has_lasted
+
+    def read(self, client_id: int, now_ms: int) -> bytes | None:
+        """The next chunk: empty at the end, None while it is not there yet."""
+        self.check_owner(client_id)
+        if self._step in (_Step.PREPARING, _Step.PAUSED):
+            raise CommandError(_NOT_RESUMED)
         self._read_ms = now_ms
         if self._pieces is None:
-            if self._dataset.keyspace is not self._keyspace:  # That drops the request.
-                self._abort("the server has loaded its data again")
-                raise CommandError(self._abort_error)
+            if self._step is _Step.RESUMED:
+                return None
             if self._dataset.save_requested:
                 if error := self._dataset.store.write_error():
                     raise CommandError(save_failed(error))
@@ -74,22 +131,24 @@ class Backups:
         try:
             piece = next(self._pieces, b"")
         except Exception as failure:  # Any failure ends only the backup.
-            if isinstance(failure, Corrupt):
-                log_line(str(failure), "error")
-            self._abort(describe_error(failure))
+            self._fail(failure)
             raise CommandError(self._abort_error) from None
         if piece == b"":
             self.end(client_id)
+        elif piece:  # By now PostgreSQL keeps the snapshot too.
+            self._release_checkpoints()
         return piece
 
     def end(self, client_id: int) -> None:
         """End the client's backup, if it has one."""
         if client_id == self._client_id:
-            self._client_id, self._pieces, self._abort_error = 0, None, b""
-            self._resources.close()
+            self._drop_snapshot()
+            self._client_id, self._step, self._abort_error = 0, _Step.STARTED, b""
 
     def enforce_limits(self, now_ms: int) -> None:
         """Abort a backup that is abandoned or costs too much disk space."""
+        if now_ms - self._read_ms > _HOLD_MS:
+            self._release_checkpoints()
         if self._pieces is None:
             return
         if now_ms - self._read_ms > _IDLE_TIMEOUT_MS:
@@ -97,11 +156,48 @@ class Backups:
         elif self._stored_bytes() > 2 * self._size_bytes + _GROWTH_BYTES:
             self._abort("the database has grown too much meanwhile")
 
-    def _begin_reading(self) -> Iterator[bytes | None]:
+    @property
+    def _checkpointer(self) -> Checkpointer:
+        store = self._dataset.store
+        assert isinstance(store, JournalStore | SharedStore)
+        return store.checkpointer
+
+    def _can_pause(self, now_ms: int) -> bool:
+        return (
+            self._step is _Step.PREPARING
+            and self._dataset.keyspace is self._keyspace
+            and now_ms >= self.pause.next_ms
+            and self._checkpointer.can_begin
+        )
+
+    def _open_snapshot(self, state: State | None) -> None:
+        if state is None:
+            self._abort("its checkpoint could not be written")
+            return
+        try:
+            pieces = self._begin_reading(state)
+            # The first step begins PostgreSQL's transaction.
+            self._pieces = chain([next(pieces)], pieces)
+        except Exception as failure:  # It must not reach the checkpointer.
+            self._fail(failure)
+
+    def _drop_snapshot(self) -> None:
+        if self._step is not _Step.STARTED:
+            self._checkpointer.on_end = None
+        self._release_checkpoints()
+        self.pause.cancel()
+        self._pieces = None
+        self._resources.close()
+
+    def _release_checkpoints(self) -> None:
+        if self._step is not _Step.STARTED:
+            self._checkpointer.held = False
+
+    def _begin_reading(self, state: State | None = None) -> Iterator[bytes | None]:
         store, keep = self._dataset.store, self._resources.enter_context
         self._size_bytes = self._stored_bytes()
         if isinstance(store, SharedStore):
-            return keep(closing(store.backup_chunks()))
+            return keep(closing(store.backup_chunks(state)))
         assert isinstance(store, JournalStore)
         return _local_chunks(store, keep(store.image.reader()))
 
@@ -110,6 +206,11 @@ class Backups:
         if isinstance(store, JournalStore):  # A snapshot does not keep the journal.
             return store.image.size_bytes
         return store.disk_bytes
+
+    def _fail(self, failure: Exception) -> None:
+        if isinstance(failure, Corrupt):
+            log_line(str(failure), "error")
+        self._abort(describe_error(failure))
 
     def _abort(self, reason: str) -> None:
         self.end(self._client_id)

@@ -27,6 +27,7 @@ from felixresp.commands.context import (
     Monitor,
     Outcome,
     PauseClients,
+    PauseForBackup,
     Reload,
     Reset,
     ResumeClients,
@@ -140,6 +141,8 @@ def apply(effect: Effect, server: Server, connection: Connection) -> None:
             begin_pause(server, Pause(until_ms, everything=everything))
         case ResumeClients():
             end_pause(server)
+        case PauseForBackup():
+            _pause_for_backup(server, connection)
         case Checkpoint():
             if isinstance(effect, Rewrite):
                 server.dataset.store.statistics.rewrites.scheduled = True
@@ -160,8 +163,11 @@ def _kill(effect: Kill, server: Server, killer: Connection) -> None:
 class Pause:
     """A CLIENT PAUSE: of writes, or with ``everything`` of reads too."""
 
-    def __init__(self, until_ms: int, *, everything: bool) -> None:
+    def __init__(
+        self, until_ms: int, *, everything: bool, for_backup: bool = False
+    ) -> None:
         self.until_ms = until_ms
+        self.without_backup_ms = 0 if for_backup else until_ms  # Its end for others.
         self.everything = everything
 
     def join(self, other: Pause | None) -> Pause:
@@ -169,7 +175,9 @@ class Pause:
         if other is None:
             return self
         until_ms = max(self.until_ms, other.until_ms)
-        return Pause(until_ms, everything=self.everything or other.everything)
+        joined = Pause(until_ms, everything=self.everything or other.everything)
+        joined.without_backup_ms = max(self.without_backup_ms, other.without_backup_ms)
+        return joined
 
     def holds(self, client: Client, request: Sequence[bytes]) -> bool:
         try:
@@ -190,9 +198,21 @@ def begin_pause(server: Server, pause: Pause) -> None:
     server.timers.timer.touch()
 
 
+def _pause_for_backup(server: Server, connection: Connection) -> None:
+    def lift() -> None:
+        if server.pause is not None:  # The timer ends it, after checking the lease.
+            server.pause.until_ms = server.pause.without_backup_ms
+            server.timers.timer.touch()
+
+    until_ms = server.dataset.backups.take_snapshot(connection.id, server.now_ms, lift)
+    if until_ms is not None:
+        begin_pause(server, Pause(until_ms, everything=False, for_backup=True))
+
+
 def end_pause(server: Server) -> None:
     """End the pause, and resume the clients that it held."""
     server.pause = None
+    server.dataset.backups.pause.note_resumed()
     server.read_clocks()  # Delete keys that expired meanwhile before any write.
     server.unblocker.note_all()
     server.unblocker.serve()

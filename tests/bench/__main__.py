@@ -20,6 +20,7 @@ from tests.bench.harness.peers import VALKEY_MISSING, circumstances, valkey
 from tests.bench.instructions import counts
 from tests.bench.operations import (
     backup,
+    backup_pause,
     finding,
     gaps,
     many_jobs,
@@ -215,6 +216,9 @@ def _add_operations(runs: Subparsers) -> None:
     saved = runs.add_parser("backup", help="how long others wait during a backup")
     saved.add_argument("--entries", type=int, default=2_000_000)
     saved.add_argument("--rounds", type=int, default=16)
+    paused = runs.add_parser("backup-pause", help="a backup's pause of two shards")
+    paused.add_argument("--keys", type=int, nargs="+", default=[10_000, 500_000])
+    paused.add_argument("--store", help="the URL of an empty PostgreSQL database")
     apart = runs.add_parser("shared", help="data in PostgreSQL, beside the own journal")
     apart.add_argument("--rounds", type=int, default=5)
     spread = runs.add_parser("shards", help="what shards and the router cost and gain")
@@ -265,6 +269,7 @@ _RUNS: Mapping[str, Run] = {
     "pages": lambda o: pages.measure(o.streams, o.letters),
     "finding": lambda o: finding.measure(o.streams, o.jobs),
     "backup": lambda o: backup.measure(o.entries, o.rounds),
+    "backup-pause": lambda o: backup_pause.measure(o.keys, 3, o.store),
     "soak": lambda o: soak.measure(o.minutes),
     "recovery": lambda o: recovery.measure([n * MiB for n in o.mib]),
 }

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from tests.bench.collections import rates, sizes
-from tests.bench.operations import backup, recovery
+from tests.bench.operations import backup, backup_pause, recovery
 from tests.bench.soak import run as soak
 from tests.bench.streams import (
     crowd,
@@ -30,6 +30,7 @@ pytestmark = [needs("gcc", REFERENCE_REDIS), pytest.mark.slow]
 RUNS: dict[str, Callable[[], Iterator[str]]] = {
     "scaling": lambda: scaling.measure(["100 streams", "readers"], 1, 0.002),
     "backup": lambda: backup.measure(2000, 1),
+    "backup-pause": lambda: backup_pause.measure([1000], 1, None),
     "coroutines": lambda: coroutines.measure(1, 80),
     "crowd": lambda: crowd.measure(3, 2, 1),
     "crowd of redis": lambda: crowd.measure(3, 2, 1, redis=True),

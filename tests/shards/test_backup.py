@@ -9,7 +9,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from felixresp.cli import backup, main
+from felixresp.cli import backup_download, main
+from felixresp.cli.shards.snapshots import shard_ports
 from felixresp.client.errors import ReplyError
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.operations.backup import _check_shard
@@ -80,23 +81,25 @@ def test_a_backup_under_load_is_whole_or_fails(
             assert main(["backup", f"redis://127.0.0.1:{ports[0]}", str(folder)]) == 0
             acknowledged = [*counts]
             assert main(["backup", nodes[0].url, str(folder)]) == 0
-        whole, read = contents(folder), backup._read
+        whole, ask = contents(folder), backup_download.ask_together
 
-        def read_until_failover(server):
-            chunk = read(server)
-            if chunk and any(folder.glob("shard-1.*.unfinished")):
+        def read_until_failover(sources, word):
+            replies = ask(sources, word)
+            if replies[sources[-1]]:
                 nodes[1].kill()
-            return chunk
+            return replies
 
-        monkeypatch.setattr(backup, "_read", read_until_failover)
+        monkeypatch.setattr(backup_download, "ask_together", read_until_failover)
         assert main(["backup", nodes[0].url, str(folder)]) == 1
-    assert "the backup was not completed" in capsys.readouterr().err
+    assert "the backup was not completed: shard 1" in capsys.readouterr().err
     assert contents(folder) == whole
 
     assert main(["restore", str(folder), str(tmp_path / "new")]) == 0
     with Node(tmp_path / "new") as node, Wire(node.port) as wire:
         assert data.read(node.port) == before
         assert all(data.has_scripts(node.shard_port(shard)) for shard in (0, 1))
+        first, second = (int(wire.call("GET", key)) for key in KEYS)
+        assert first - second in (0, 1)  # They are written in turn.
         for key, least in zip(KEYS, acknowledged, strict=True):
             assert (
                 least <= int(wire.call("GET", key)) == wire.call("XLEN", f"{key}jobs")
@@ -107,7 +110,7 @@ def test_the_first_request_waits_for_a_primary_too():
     replies = [[7000, 7001], ReplyError("TRYAGAIN shard 0 has no owner that answers")]
     server = SimpleNamespace(ask_all=lambda _: [replies.pop()])
 
-    assert backup._shard_ports(server) == [7000, 7001]
+    assert shard_ports(server) == [7000, 7001]
 
 
 def test_a_shard_that_was_split_is_not_taken_for_the_whole():

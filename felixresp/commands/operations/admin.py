@@ -280,7 +280,7 @@ def failover(_ctx: Context, args: Args) -> Reply:
 
 
 ROWS: tuple[Row, ...] = (
-    Row("BACKUP <START | READ | SHARDS | shard/count>",
+    Row("BACKUP <START | READ | SHARDS | shard/count | PREPARE | PAUSE | RESUME>",
         backup, 2, "admin noscript no_async_loading", None,
         "server", "0.2.0",
         "O(N) where N is the number of changed keys, and O(1) for each piece",

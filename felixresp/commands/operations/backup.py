@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from felixresp.commands.args import Args
-from felixresp.commands.context import Answer, Checkpoint, Context, Outcome
+from felixresp.commands.context import (
+    Answer,
+    Checkpoint,
+    Context,
+    Outcome,
+    PauseForBackup,
+)
 from felixresp.commands.error_texts import SYNTAX, CommandError, moved
 from felixresp.protocol.reply import OK
 from felixresp.shard_map import OwnShard, even_shards, parse_shard
@@ -16,18 +22,27 @@ def backup(ctx: Context, args: Args) -> Answer:
     arg, own = args.token(), ctx.client.shard
     if arg == b"READ":
         return ctx.server.backups.read(ctx.client.id, ctx.now_ms)
+    if arg == b"PREPARE":
+        return int(ctx.server.backups.prepare(ctx.client.id, ctx.now_ms))
+    if arg == b"PAUSE":  # An effect, so that no snapshot has half a transaction.
+        ctx.server.backups.check_owner(ctx.client.id)
+        return Outcome(OK, (PauseForBackup(),))
+    if arg == b"RESUME":
+        return int(ctx.server.backups.resume(ctx.client.id, ctx.now_ms))
     if arg == b"SHARDS":
-        if own is None or own.alone:
-            return []
-        return [
-            ctx.settings.redirect_port - own.id + id_ for id_ in sorted(own.map.by_id)
-        ]
+        return _shard_ports(ctx, own)
     if named := parse_shard(arg):
         _check_shard(own, *named)
     elif arg != b"START":
         raise CommandError(SYNTAX)
     ctx.server.backups.begin(ctx.client.id, ctx.now_ms)
     return Outcome(OK, (Checkpoint(),))
+
+
+def _shard_ports(ctx: Context, own: OwnShard | None) -> Answer:
+    if own is None or own.alone:
+        return []
+    return [ctx.settings.redirect_port - own.id + id_ for id_ in sorted(own.map.by_id)]
 
 
 def _check_shard(own: OwnShard | None, id_: int, count: int) -> None:

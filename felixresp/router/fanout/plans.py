@@ -30,6 +30,7 @@ from felixresp.router.fanout.reading import read_streams
 from felixresp.router.operation import Caller, Operation
 from felixresp.shard_map import parse_shard
 
+_BACKUP_STEPS = b"PREPARE", b"PAUSE", b"RESUME", b"READ"
 _NO_BACKUP = (
     b"ERR each shard has a BACKUP of its own, at its port: use felixresp backup"
 )
@@ -86,13 +87,16 @@ def probe(client: Caller, request: list[bytes]) -> Operation:
 
 
 def _backup(client: Caller, request: list[bytes]) -> Operation:
-    """READ goes to the shard that the client has named last."""
+    """Each step goes to the shard that the client has named last."""
     word, shard = request[1].upper(), client.home
+    if word == b"SHARDS":
+        calls = yield from ask_answering(client, request)
+        return calls[0].reply
     if (named := parse_shard(word)) and named[0] in client.shards.ids:
         shard = client.notes["backup"] = named[0]
-    elif word == b"READ" and isinstance(noted := client.notes.get("backup"), int):
+    elif word in _BACKUP_STEPS and isinstance(noted := client.notes.get("backup"), int):
         shard = noted
-    elif word in (b"START", b"READ"):
+    elif word in (b"START", *_BACKUP_STEPS):
         return replies.error(_NO_BACKUP)
     return (yield from ask_one(client, shard, request))
 

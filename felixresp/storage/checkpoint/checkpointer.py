@@ -7,7 +7,7 @@ the next one stores the state at its own time.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
@@ -107,6 +107,9 @@ class Checkpointer:
     ) -> None:
         self.failing = ""  # Why the last checkpoint failed; empty if it did not.
         self.postponed = False  # The database is being copied: wait while possible.
+        self.held = False  # A backup chooses when the next one begins.
+        # Called once when the running one ends: with its state, or None if it failed.
+        self.on_end: Callable[[State | None], None] | None = None
         self.eager = False  # Store the compactions of delta logs without delay.
         self._keyspace = keyspace
         self._image = image
@@ -159,6 +162,13 @@ class Checkpointer:
         return self._checkpoint is not None or self._requested
 
     @property
+    def can_begin(self) -> bool:
+        """Whether one could begin now, once every change is submitted."""
+        if self._journal.behind or self._keyspace.ledger.abandoned:
+            return False
+        return not (self.running or self.postponed)
+
+    @property
     def deleting(self) -> bool:
         """Whether the next checkpoints delete records even if nothing changes."""
         compacting = (
@@ -175,10 +185,11 @@ class Checkpointer:
     def due(self) -> bool:
         if self._journal.behind or self._keyspace.ledger.abandoned:
             return False
-        if self.postponed:
+        if self.postponed or (self.held and self._retry_ms is None):
             limits = self._limits
-            late_bytes = LATER_MAX * limits.checkpoint_bytes
-            late_bytes = min(late_bytes, limits.journal_max_bytes // 2)
+            late_bytes = limits.journal_max_bytes
+            if self.postponed:
+                late_bytes = min(LATER_MAX * limits.checkpoint_bytes, late_bytes // 2)
             return self._journal.urgent or self.tail_bytes >= late_bytes
         if self._retry_ms is not None:
             return self._retry_ms <= self._now_ms
@@ -282,8 +293,8 @@ class Checkpointer:
         )
 
     def ask(self) -> None:
-        """Request a checkpoint: now, or after the running one or the copy."""
-        if self._checkpoint is None and not self.postponed:
+        """Request a checkpoint: now, or after the running one, copy or hold."""
+        if self._checkpoint is None and not (self.postponed or self.held):
             self.begin()
         else:
             self._requested = True
@@ -327,6 +338,9 @@ class Checkpointer:
             self._dropped = checkpoint.give_back()
         self._checkpoint = self._due_ms = None
         self._statistics.checkpoint_began_ms = -1
+        on_end, self.on_end = self.on_end, None
+        if on_end is not None:
+            on_end(checkpoint.state if checkpoint.failure is None else None)
         if checkpoint.failure is not None:
             self._fail(checkpoint.failure)
             return

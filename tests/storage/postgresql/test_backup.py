@@ -38,9 +38,9 @@ def work(harness):
     harness.checkpoint()
 
 
-def chunks(harness):
+def chunks(harness, state=None):
     deadline = Deadline()
-    with closing(harness.store.backup_chunks()) as reading:
+    with closing(harness.store.backup_chunks(state)) as reading:
         for chunk in reading:
             deadline.check()
             if chunk is None:
@@ -61,6 +61,16 @@ def test_later_checkpoints_are_not_in_it(harness, tmp_path):
     with closing(JournalHarness(tmp_path, small())) as restored:
         restored.open()
         assert restored.describe() == before != harness.describe()
+
+
+def test_a_later_checkpoint_is_not_taken_for_the_chosen_one(harness):
+    state = harness.store.image.read_state()
+    assert list(chunks(harness, state))
+    harness.keyspace.flush(0)
+    work(harness)
+
+    with pytest.raises(NoAnswer, match="later checkpoint"):
+        next(chunks(harness, state))
 
 
 def test_it_does_not_go_on_with_another_connection(harness, database):

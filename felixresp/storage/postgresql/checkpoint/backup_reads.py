@@ -14,6 +14,7 @@ from typing import Any, Final
 from felixresp.storage.base import NoAnswer
 from felixresp.storage.checkpoint.backup_file import ChunkWriter
 from felixresp.storage.checkpoint.image import NAMES
+from felixresp.storage.formats.records import State
 from felixresp.storage.postgresql.checkpoint.record_reads import FETCH, Page
 from felixresp.storage.postgresql.checkpoint.record_table import (
     LOST_CHECKPOINT,
@@ -34,9 +35,10 @@ _BEGIN: Final = "begin isolation level repeatable read read only"
 
 
 class BackupReader:
-    def __init__(self, links: Links, table: RecordTable) -> None:
+    def __init__(self, links: Links, table: RecordTable, state: State | None) -> None:
         self._link = Link(links, _SILENCE_S, **_SESSION)
         self._table = table
+        self._state = state
         self._left = deque((name, Page.first(b"")) for name in NAMES)
 
     def chunks(self, loop: asyncio.AbstractEventLoop) -> Generator[bytes | None]:
@@ -65,6 +67,10 @@ class BackupReader:
         await self._link.execute(_BEGIN)
         if await self._table.lost_checkpoint(self._link):
             raise NoAnswer(LOST_CHECKPOINT)
+        state = self._state
+        if state and not await self._table.has_checkpoint(self._link, state):
+            msg = "a later checkpoint has replaced its snapshot"
+            raise NoAnswer(msg)
         return await self._read()
 
     async def _read(self) -> list[tuple[str, list[Any]]]:

@@ -154,6 +154,10 @@ class RecordTable(Records):
             return _seq(self._state(found)) < known_seq
         return False
 
+    async def has_checkpoint(self, link: Link, state: State) -> bool:
+        """Whether ``link`` sees the data of exactly that position."""
+        return _seq(self._state(await link.fetch(GET_STATE))) == _seq(state)
+
     def read_groups(self, groups: Iterable[Group]) -> None:
         """Load evicted groups. Raises Corrupt, StoreError."""
         image.read_groups(self._reader(), groups)
