@@ -179,6 +179,7 @@ class Outage:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("how", "shard"), [("SIGSTOP", 0), ("SIGKILL", 1)])
+@patch("felixresp.worker.client._OUTAGE_MAX_S", 3)  # It does not apply to a shard.
 def test_everything(how, shard, tmp_path, tool, caplog):
     """One outage serves all checks, since it takes seconds to count as one."""
     with (
