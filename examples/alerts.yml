@@ -122,6 +122,13 @@ groups:
         annotations:
           summary: "felixresp is unreachable from {{ $labels.instance }}"
           description: "Check the server with felixresp ping, and look for the cause in its log."
+      - alert: ShardDown
+        expr: felixresp_shard_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Shard {{ $labels.shard }} behind {{ $labels.instance }} is down, and its queues wait"
+          description: "felixresp shards list names its node: look for the cause in that log. Alerts on sums over all shards are silent meanwhile."
       - alert: NoRoom
         expr: felixresp_writable == 0
         for: 1m

@@ -7,6 +7,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'felixresp_up{instance="down"}', values: "1 1 0x120"}
+      - {series: 'felixresp_shard_up{instance="a", shard="1"}', values: "1 1 0x120"}
       - {series: 'felixresp_memory_full{instance="a"}', values: "0 0 1x120"}
       - {series: 'felixresp_writable{instance="a"}', values: "1 1 0x120"}
       - {series: 'felixresp_streams{instance="a", state="full"}', values: "0 0 1x120"}
@@ -48,6 +49,7 @@ tests:
           - {labels: '{alertname="JobsDie"}', value: 1}
           - {labels: '{alertname="JobsRunTwice"}', value: 1}
           - {labels: '{alertname="ServerDown"}', value: 1}
+          - {labels: '{alertname="ShardDown"}', value: 1}
           - {labels: '{alertname="NoRoom"}', value: 1}
           - {labels: '{alertname="MemoryFull"}', value: 1}
           - {labels: '{alertname="EntriesLost"}', value: 1}
