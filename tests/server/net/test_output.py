@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 
 import pytest
 
@@ -100,6 +101,25 @@ def test_after_a_commit_workers_get_their_entries_before_others_are_answered() -
     order = asyncio.run(scenario())
 
     assert order == [b"worker-1", b"worker-2", b"acker", b"reader", b"producer"]
+
+
+def test_a_client_that_leaves_is_freed_although_its_commit_never_ends() -> None:
+    async def scenario() -> None:
+        loop = asyncio.get_running_loop()
+        store, transport = MemoryStore(Settings()), UnboundedTransport()
+        committer = Committer(store, Settings(), loop, Turn(loop), print)
+        output = Output(Transport(transport), committer, Slice.bytes, lambda: None)
+        for _ in range(2):
+            committer.watermark += 1
+            output.put(b"+OK\r\n")
+        kept = weakref.ref(transport)
+
+        output.drop()
+        del output, transport
+
+        assert kept() is None
+
+    asyncio.run(scenario())
 
 
 @pytest.mark.slow
