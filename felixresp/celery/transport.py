@@ -34,8 +34,7 @@ from felixresp.celery.postponed import Postponed, unless_shard_down
 from felixresp.celery.streams import Streams, consumer_name, is_full, is_missing
 
 _POLL_COUNT_MAX = 100
-# For a shard that is down, at each of kombu's four tries: they must outlast a restart.
-_PUBLISH_WAIT_S = 2.5
+_PUBLISH_WAIT_S = 30.0  # For a shard that is down, as for a silent server.
 _PUBLISH_PAUSE_S = 0.25
 _UNDECLARED_REPLIES_MS = 86_400_000  # Celery's default for result_expires.
 _LIST_OPTIONS = "ack_emulation", "priority_steps"
@@ -161,7 +160,8 @@ class Channel(redis.Channel):
         is_routed = bool(exchange) and self.typeof(exchange).type != "fanout"
         # A reply to a control command is sent from the worker's loop, and cannot wait.
         is_control_reply = is_routed and exchange.endswith(".pidbox")
-        give_up_at = time.monotonic() + _PUBLISH_WAIT_S
+        wait_s = min(self.socket_timeout or _PUBLISH_WAIT_S, _PUBLISH_WAIT_S)
+        give_up_at = time.monotonic() + wait_s
         while True:
             self._postponed.retry(at_once=is_routed)  # Routing needs the bindings.
             if time.monotonic() >= give_up_at and not is_control_reply:

@@ -180,6 +180,7 @@ class Outage:
 @pytest.mark.slow
 @pytest.mark.parametrize(("how", "shard"), [("SIGSTOP", 0), ("SIGKILL", 1)])
 @patch("felixresp.worker.client._OUTAGE_MAX_S", 3)  # It does not apply to a shard.
+@patch("felixresp.cli.admin.invocation._FAILOVER_S", 0)
 def test_everything(how, shard, tmp_path, tool, caplog):
     """One outage serves all checks, since it takes seconds to count as one."""
     with (
@@ -217,6 +218,20 @@ def test_everything(how, shard, tmp_path, tool, caplog):
             os.kill(pid, signal.SIGCONT)
             os.kill(node.server.pid, signal.SIGCONT)
             check_celery_afterwards(outage, celery)
+
+
+@pytest.mark.slow
+@patch("felixresp.cli.admin.invocation._FAILOVER_S", WAIT_S)
+def test_a_tool_waits_for_a_failover_of_its_shard(tmp_path, tool):
+    with Node(tmp_path) as node, redis.Redis(HOST, node.port) as client:
+        client.xgroup_create(key := key_in(0, 2), "workers", mkstream=True)
+        os.kill(pid := node.children()["shard 0"], signal.SIGSTOP)
+
+        with patch("felixresp.cli.admin.invocation.SystemClock") as clock:
+            clock().sleep = lambda _: os.kill(pid, signal.SIGCONT)
+            status, _, errors = tool(f"pause {node.url} {key} workers --yes")
+
+        assert (status, errors) == (0, "")
 
 
 @pytest.fixture

@@ -12,8 +12,9 @@ from typing import Any
 from felixresp.cli.failures import fail, warn
 from felixresp.cli.server_argument import URL_VARIABLE, parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.shards import down_text
+from felixresp.client.shards import Shard, ShardDown, down_text
 from felixresp.client.url import BadUrl, ServerUrl, own_url
+from felixresp.clock import SystemClock, seconds
 from felixresp.system.processes import end_on_hangup
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.hints import hints_for
@@ -28,6 +29,8 @@ Name the server by a URL among the arguments, with --url or in {URL_VARIABLE};
 the default is the local one. Its password can be given in {_PASSWORD};
 otherwise you are prompted."""
 _UNKNOWN = "unknown command", "unknown subcommand", "syntax error"
+_FAILOVER_S = 4.0  # As long as a router holds a request.
+_RETRY_S = 0.2
 
 
 def describe(parser: ArgumentParser, description: str, epilog: str) -> ArgumentParser:
@@ -89,7 +92,7 @@ def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:
             hints_for(server.signed_in_url, is_default=not url),
         ):
             name = getattr(args, "key", None) or getattr(args, "queue", None)
-            if down := server.run(check_shards(os.fsencode(name or ""))):
+            if down := _await_failover(server, os.fsencode(name or "")):
                 warn(f"{down_text(down)}: only the other shards' queues are covered")
             return act(server, args)
     except FatalError as error:
@@ -100,3 +103,13 @@ def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:
             text = reason.partition(", with args")[0]
             reason = f"the server is not felixresp, or is too old: {text}"
     return fail(reason)
+
+
+def _await_failover(server: Client, name: bytes) -> list[Shard]:
+    """``check_shards``, but a shard that the command needs has time to come back."""
+    give_up_s = seconds() + _FAILOVER_S
+    while seconds() < give_up_s:
+        with suppress(ShardDown):
+            return server.run(check_shards(name))
+        SystemClock().sleep(_RETRY_S)
+    return server.run(check_shards(name))
