@@ -17,6 +17,7 @@ def isolated_nodes(survey: Survey) -> set[Machine]:
     while pairs := [pair for pair in survey.unreachable if nodes.issuperset(pair)]:
         involved = Counter(node for pair in pairs for node in pair)
         unreached = Counter(peer for _, peer in pairs)
+        # Each of the three breaks the ties of the one before.
         blame = {n: (involved[n], unreached[n], n not in owners) for n in nodes}
         if len(set(blame.values())) == 1:
             break

@@ -93,9 +93,12 @@ def next_handover(
     without a standby for a moment, and a node that is still loading takes over slowly.
     """
     isolated = isolated_nodes(survey)
-    if here in isolated:  # The others have answered each other, and their clients wait.
+    if here in isolated:  # Clients wait, so the other shards need not be loaded.
         for shard in sorted(owned):
-            if _alive(survey, shard).keys() & nodes_for(survey, shard):
+            nodes = nodes_for(survey, shard)
+            is_loaded = not _alive(survey, shard).keys().isdisjoint(nodes)
+            # Two nodes that are not isolated have answered each other.
+            if is_loaded and (len(nodes) > 1 or has_answered(shard, nodes[0])):
                 return shard
         return None
     for each in survey.shards:

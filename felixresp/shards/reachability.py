@@ -11,7 +11,12 @@ from typing import Final
 
 from felixresp.clock import seconds
 from felixresp.log import log_line
-from felixresp.server.failover.peer_checks import Address, PeerChecks, report_fault
+from felixresp.server.failover.peer_checks import (
+    ALONE,
+    Address,
+    PeerChecks,
+    report_fault,
+)
 from felixresp.shards import placement
 from felixresp.shards.isolation import isolated_nodes
 from felixresp.storage.survey import Machine, Running, Survey, node_of
@@ -19,7 +24,7 @@ from felixresp.storage.survey import Machine, Running, Survey, node_of
 _TICK_S: Final = 0.1
 _CHECK_S: Final = 1.0
 _UNREACHABLE_S: Final = 3.0  # By then a node that has failed counts as dead.
-_FORGET_S: Final = 30.0  # A node without a process cannot be asked again.
+_FORGET_S: Final = 30.0  # A port without a process cannot be asked again.
 _FIRST_ANSWER_S: Final = 15.0  # Enough to isolate a node, and to move its shards.
 _STALE_S: Final = 3.0  # A survey may be this old because of a reconnect.
 
@@ -28,6 +33,7 @@ class _Peer:
     def __init__(self) -> None:
         self.joined_s = self.asked_s = seconds()
         self.failing_since_s = inf
+        self.closed_ports: set[int] = set()  # Of primaries, and of former ones.
         self.has_answered = self.is_unreachable = False
 
 
@@ -108,12 +114,17 @@ class Reachability:
             if node_of(each.process, id_) == node
             and not (each.silent or self._is_stale(id_))
         ]
-        if not processes:
+        ports = {each.process.port for each in processes}
+        if not ports or (peer.closed_ports and ports.isdisjoint(peer.closed_ports)):
             if not peer.is_unreachable or began_s > peer.asked_s + _FORGET_S:
                 peer.failing_since_s, peer.is_unreachable = inf, False
+                peer.closed_ports = set()
             return
         peer.asked_s = began_s
-        if await self._any_answers(processes):
+        # A closed port still counts after its primary has moved, or that would return.
+        needed = [p for p in processes if p.owns or p.process.port in peer.closed_ports]
+        peer.closed_ports = await self._closed_ports(needed)
+        if not peer.closed_ports and await self._any_answers(processes):
             if peer.is_unreachable:
                 log_line(f"the node at {node} answers again", "info")
             peer.failing_since_s = inf
@@ -126,6 +137,11 @@ class Reachability:
                 f"the node at {node} is alive, but does not answer there: check its"
                 " --announce-ip and --bind, and that its shards' ports are open"
             )
+
+    async def _closed_ports(self, processes: Sequence[Running]) -> set[int]:
+        ports = [each.process.port for each in processes]
+        answers = await asyncio.gather(*map(self._answers, processes))
+        return set(ports).difference(compress(ports, answers))
 
     async def _any_answers(self, processes: Sequence[Running]) -> bool:
         """Usually one standby is all that is asked."""
@@ -165,6 +181,8 @@ class Reachability:
             survey = self._survey
             found = await asyncio.gather(*(self._why_cut_off(survey, i) for i in stale))
             self._cut_off = dict(zip(stale, found, strict=True))
+            if sum(map(bool, found)) < len(survey.shards):  # It may be the last node.
+                found = [reason for reason in found if reason != ALONE]
             report_fault(next(filter(None, found), "") or self._why_isolated())
 
     def _is_stale(self, shard: int) -> bool:

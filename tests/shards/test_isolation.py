@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import permutations
 
 import pytest
 
 from felixresp.shards.isolation import isolated_nodes
-from felixresp.shards.placement import nodes_for
+from felixresp.shards.placement import next_handover, nodes_for
+from felixresp.shards.reachability import Reachability
 from felixresp.storage.survey import Machine
 from tests.shards.simulation import Cluster
-from tests.shards.test_placement import survey
+from tests.shards.test_placement import A, B, survey
+from tests.support.waiting import Deadline
 
 
 @pytest.mark.parametrize(
@@ -54,3 +57,49 @@ def test_shards_settle_on_the_other_nodes_and_return(seed, named):
     cluster.unreachable = []
     cluster.settle()
     assert (cluster.owners, cluster.unserved) == (before, 0)
+
+
+def test_an_isolated_node_hands_nothing_to_one_that_has_answered_nobody():
+    seen = survey("ab", dead="c")._replace(unreachable=[(B, A)])
+
+    assert next_handover(seen, [0], A, lambda *_: False) is None
+    assert next_handover(seen, [0], A, lambda *_: True) == 0
+
+
+class Firewall:
+    def __init__(self, closed):
+        self.closed, self.refusals = closed, 0
+
+    async def answers(self, address):
+        self.refusals += address == self.closed
+        return address != self.closed
+
+    accepts = answers
+
+
+def test_the_closed_port_of_one_primary_counts_until_it_opens(monkeypatch):
+    for name, value in {"_CHECK_S": 0, "_UNREACHABLE_S": 0, "_STALE_S": 600}.items():
+        monkeypatch.setattr(f"felixresp.shards.reachability.{name}", value)
+
+    async def until(condition):
+        deadline = Deadline()
+        while not condition():
+            deadline.check()
+            await asyncio.sleep(0)
+
+    async def scenario():
+        firewall = Firewall(("b", 7001))
+        reachability = Reachability(firewall, A, survey("ab", "ba"), lambda: None)
+        running = asyncio.create_task(reachability.run())
+        await until(lambda: reachability.unreachable() == [B])
+
+        reachability.follow(survey("ab", "ab"))
+        firewall.refusals = 0
+        await until(lambda: firewall.refusals > 2)
+        assert reachability.unreachable() == [B]
+
+        firewall.closed = None
+        await until(lambda: not reachability.unreachable())
+        running.cancel()
+
+    asyncio.run(scenario())

@@ -25,7 +25,7 @@ _CONNECTIONS_MAX: Final = 128
 _PING: Final = b"PING\r\n"  # Unlike PROBE, a standby passes it on to its primary.
 # A primary holds back even these errors while it has no lease.
 _SERVED: Final = b"+PONG", b"$", b"-NOAUTH", b"-NOPERM"
-_ALONE: Final = "it is cut off from PostgreSQL and from all other servers"
+ALONE: Final = "it is cut off from PostgreSQL and from all other servers"
 
 
 def report_fault(reason: str) -> None:
@@ -77,8 +77,8 @@ class PeerChecks:
             if answer is Answer.SERVED:
                 return f"it is cut off from PostgreSQL, and {host}:{port} serves"
         if set(theirs.values()) == {Answer.NONE}:
-            return before or _ALONE
-        return "" if before == _ALONE else before
+            return before or ALONE
+        return "" if before == ALONE else before
 
     async def _ask_all(
         self, addresses: Iterable[Address], request: bytes
