@@ -349,7 +349,8 @@ def test_a_script_names_its_tasks_as_the_worker_will_and_loads_no_server(tmp_pat
 
     name, *loaded = done.stdout.split()
     assert name == "shop.send"
-    assert set(loaded) == {"tasks", "worker", "client", "job_format", "system"}
+    shared = {"job_format", "redaction", "system"}
+    assert set(loaded) == {"tasks", "worker", "client", *shared}
 
 
 def test_the_manuals_permissions_suffice(app, echo, client, server, worker):

@@ -190,6 +190,6 @@ def test_a_url_may_also_be_a_name_or_a_text(line, url, key, text):
 def test_web_tells_its_two_urls_apart(monkeypatch, line, url, public):
     started = []
     monkeypatch.setenv("FELIXRESP_URL", "redis://ann:secret@v:1?db=2&password=secret")
-    monkeypatch.setattr(serving, "run", lambda *args: started.append(args))
+    monkeypatch.setattr(serving, "run", lambda *args, **_: started.append(args))
     web.run(line.split())
     assert [(args[0], args[3]) for args in started] == [(url, public)]
