@@ -9,8 +9,8 @@ from typing import Any
 
 import redis
 
-from felixresp.client.fail_fast import on_connect
 from felixresp.worker.client import is_transient
+from felixresp.worker.fail_fast import on_connect
 
 
 class UnavailableError(redis.ConnectionError, redis.ResponseError):

@@ -17,11 +17,11 @@ from typing import Any, NamedTuple, ParamSpec, TypeVar
 import redis
 from redis.exceptions import AuthenticationError, RedisError, ResponseError
 
-from felixresp.client.fail_fast import on_connect
 from felixresp.client.round_trips import Command
 from felixresp.client.shards import is_shard_down
 from felixresp.tasks.errors import seconds
 from felixresp.worker.client import is_transient, packed, pool_options
+from felixresp.worker.fail_fast import on_connect
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -27,7 +27,7 @@ try:
     from redis.asyncio import connection
     from redis.exceptions import RedisError, ResponseError
 
-    from felixresp.client.fail_fast import on_async_connect
+    from felixresp.worker.fail_fast import on_async_connect
 except ModuleNotFoundError as error:
     _MSG = f"felixresp.worker needs redis-py: {install_hint('tools')}"
     raise ImportError(_MSG) from error

@@ -26,7 +26,6 @@ from redis.exceptions import (
 )
 
 from felixresp.client.errors import ReplyError
-from felixresp.client.fail_fast import on_async_connect
 from felixresp.client.round_trips import Command, RoundTrips, T, arun_trips
 from felixresp.client.shards import ShardDown, is_shard_down
 from felixresp.client.shortage_advice import Advice, advise
@@ -34,6 +33,7 @@ from felixresp.client.shortages import ask_shortages
 from felixresp.client.url import ServerUrl
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.text_replies import as_bytes, as_text
+from felixresp.worker.fail_fast import on_async_connect
 
 _POOL_SIZE = 4  # Concurrent requests per user.
 _CONNECT_S = 3
