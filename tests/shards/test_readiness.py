@@ -86,7 +86,8 @@ def test_only_an_outage_of_its_own_fails_the_probe(
     until(lambda: not unready(second))
 
     proxies[0].partitioned = False
-    until(lambda: not unready(first))
+    # A probe that meets its restart in place gets no reply, and has to be repeated.
+    until(lambda: not why_not("--ready", first.url, 2))
 
 
 def test_a_node_that_nobody_reaches_keeps_no_shard(stack, database, tmp_path):
