@@ -27,7 +27,7 @@ try:
     from redis.asyncio import connection
     from redis.exceptions import RedisError, ResponseError
 
-    from felixresp.worker.fail_fast import on_async_connect
+    from felixresp.worker.fail_fast import ask_to_fail_fast
 except ModuleNotFoundError as error:
     _MSG = f"felixresp.worker needs redis-py: {install_hint('tools')}"
     raise ImportError(_MSG) from error
@@ -78,7 +78,6 @@ class Client:
     ) -> None:
         """Raises ValueError for an invalid URL."""
         options = pool_options(url, connection)
-        options["redis_connect_func"] = on_async_connect
         self._connect = partial(options.pop("connection_class"), **options)
         self._idle: list[Any] = []  # redis-py's pool and pipeline take much more CPU.
         self._is_stopping = is_stopping
@@ -169,6 +168,8 @@ class Client:
     async def _exchange(self, link: Any, commands: Sequence[Command]) -> list[Any]:
         replies: list[Any] = []
         try:
+            if not link.is_connected:
+                await ask_to_fail_fast(link)
             await link.send_packed_command(packed(link, commands))
             while left := len(commands) - len(replies):
                 replies += await _read(link, min(left, _REPLIES_PER_TIMER))

@@ -1,5 +1,5 @@
-"""Values for redis-py's ``redis_connect_func``, with which a router names a shard that
-is down, and does not wait for it."""
+"""Ask a router, on a connection of redis-py's, to name a shard that is down and not to
+wait for it."""
 
 from __future__ import annotations
 
@@ -12,14 +12,15 @@ from felixresp.client.shards import FAIL_FAST
 
 
 def on_connect(connection: Any) -> None:
+    """For ``redis_connect_func``."""
     connection.on_connect()
     connection.send_command("PING", FAIL_FAST, check_health=False)
     with suppress(ResponseError):  # It counts even if the user lacks PING.
         connection.read_response()
 
 
-async def on_async_connect(connection: Any) -> None:
-    await connection.on_connect()
+async def ask_to_fail_fast(connection: Any) -> None:
+    """No ``redis_connect_func``: with asyncio, that warns from Python 3.14 on."""
     await connection.send_command("PING", FAIL_FAST, check_health=False)
     with suppress(ResponseError):
         await connection.read_response()

@@ -10,11 +10,13 @@ from ssl import SSLContext
 from typing import Any
 
 from redis.asyncio import (
+    Connection,
     ConnectionPool,
     Redis,
     SSLConnection,
     UnixDomainSocketConnection,
 )
+from redis.asyncio.connection import AbstractConnection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.exceptions import (
@@ -33,7 +35,7 @@ from felixresp.client.shortages import ask_shortages
 from felixresp.client.url import ServerUrl
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.text_replies import as_bytes, as_text
-from felixresp.worker.fail_fast import on_async_connect
+from felixresp.worker.fail_fast import ask_to_fail_fast
 
 _POOL_SIZE = 4  # Concurrent requests per user.
 _CONNECT_S = 3
@@ -61,7 +63,23 @@ class _TryAgain(ReplyError):
     """A shard has no owner, or the store is away."""
 
 
-class _TlsConnection(SSLConnection):
+class _FailsFast(AbstractConnection):
+    async def connect(self) -> None:
+        """The pool calls this before each request."""
+        if not self.is_connected:
+            await super().connect()  # type: ignore[no-untyped-call]
+            await ask_to_fail_fast(self)
+
+
+class _TcpConnection(_FailsFast, Connection):
+    pass
+
+
+class _UnixConnection(_FailsFast, UnixDomainSocketConnection):
+    pass
+
+
+class _TlsConnection(_FailsFast, SSLConnection):
     """Uses our SSL context: older redis-py releases lack some ``ssl_*`` options."""
 
     def __init__(self, *, context: SSLContext, **options: Any) -> None:
@@ -73,12 +91,9 @@ class _TlsConnection(SSLConnection):
 def _connection_options(text: str) -> dict[str, Any]:
     """Return only the address options: others in the URL would override ours."""
     url = ServerUrl.parse(text)
-    options: dict[str, Any] = {"db": url.database}
+    options: dict[str, Any] = {"db": url.database, "connection_class": _TcpConnection}
     if url.scheme == "unix":
-        return options | {
-            "connection_class": UnixDomainSocketConnection,
-            "path": url.path,
-        }
+        return options | {"connection_class": _UnixConnection, "path": url.path}
     if url.scheme == "rediss":
         options |= {"connection_class": _TlsConnection, "context": url.tls_context()}
     return options | {"host": url.host, "port": url.port}
@@ -121,7 +136,6 @@ class Backend:
             **_connection_options(url),
             **({"username": user, "password": password} if user else {}),
             "protocol": 2,
-            "redis_connect_func": on_async_connect,
             "retry": Retry(NoBackoff(), 0),  # A write must not run twice.
             "socket_connect_timeout": _CONNECT_S,
             "socket_timeout": None,  # Each request has its own timeout.
