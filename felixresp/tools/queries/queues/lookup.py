@@ -98,8 +98,9 @@ def check_shards(name: bytes | None) -> RoundTrips[list[Shard]]:
     if down and name:
         with suppress(ReplyError):  # The user may lack XOVERVIEW.
             found = yield from ask_queues("MATCH", exactly(name), "COUNT", 1)
+            down = list(found.missing_shards)  # A failover may have ended just now.
             if not (found.streams or found.lists.count):
-                require_whole(name, [], found.missing_shards)
+                require_whole(name, [], down)
     return down
 
 
