@@ -292,6 +292,11 @@ class Checkpointer:
             and self.tail_bytes > _FAR_BEHIND * self._limits.journal_max_bytes
         )
 
+    def hasten(self) -> None:
+        """Do not wait for checkpoint-seconds to store what the journal has."""
+        if self.tail_bytes:
+            self._due_ms = self._now_ms
+
     def ask(self) -> None:
         """Request a checkpoint: now, or after the running one, copy or hold."""
         if self._checkpoint is None and not (self.postponed or self.held):

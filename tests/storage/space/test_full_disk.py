@@ -245,6 +245,22 @@ def test_a_split_does_not_copy_a_checkpoint_that_lacks_the_journal(disk):
         check_results(wire)
 
 
+def test_a_shard_that_has_room_checkpoints_its_deletions_for_another(disk):
+    first, second = key_in(0, 2), key_in(1, 2)
+    flags = "--checkpoint-seconds", "3600"
+    with (
+        Node(disk.path / "data", 2, flags=flags, wrapper=disk.wrapper) as node,
+        Wire(node.server.port) as wire,
+    ):
+        enqueue(wire, 500, second)
+        wire.call("SAVE")
+        wire.call("DEL", second)
+
+        enqueue(wire, 500, first)
+
+        assert wire.call("XLEN", first) == 500
+
+
 def test_shards_keep_each_others_reserve_and_get_each_others_space(disk):
     first, second = key_in(0, 2), key_in(1, 2)
     with (
