@@ -21,6 +21,7 @@ from .divergences import GOLDEN, Divergence, Kind
 from .servers import ServerDidNotStart, Target
 
 DEFAULT_GOLDEN = Path(__file__).resolve().parents[2] / "shared" / "golden"
+RECORDER = Path(__file__).with_name("recorder.py")
 RECORDING_TIMEOUT_S = 120
 PROTOCOLS = (2, 3)
 
@@ -53,7 +54,8 @@ def parse(text: str) -> list[Recorded]:
 
 
 def record(directory: Path, port: int, protocol: int) -> list[Recorded]:
-    command = [sys.executable, str(directory / "record.py"), str(port), str(protocol)]
+    script = str(directory / "record.py")
+    command = [sys.executable, "-P", str(RECORDER), script, str(port), str(protocol)]
     try:
         done = subprocess.run(
             command,
