@@ -17,8 +17,8 @@ from typing import Any, NamedTuple, ParamSpec, TypeVar
 import redis
 from redis.exceptions import AuthenticationError, RedisError, ResponseError
 
-from felixresp.client.round_trips import Command
-from felixresp.client.shards import is_shard_down
+from felixresp.client.round_trips import Command, run_trips
+from felixresp.client.shards import Shard, ask_down_shards, is_shard_down
 from felixresp.tasks.errors import seconds
 from felixresp.worker.client import is_transient, packed, pool_options
 from felixresp.worker.fail_fast import on_connect
@@ -31,6 +31,7 @@ OUTAGE_MAX_S = 10.0  # Outlasts a failover.
 _TIMEOUT_MAX_S = 90  # Within the 100 s in which the server knows a resend.
 _FIRST_TRY_S = 1.0
 _LAST_TRY_S = 0.25
+_SHARDS_CHECK_S = 1.0
 _THREADS = 32
 
 
@@ -82,6 +83,8 @@ class ConnectionPool:
         self.encode: Callable[[Any], bytes] = self._connect().encoder.encode
         self.pipelines: dict[object, Any] = {}  # Those of pipeline.py.
         self.skipped_until: dict[str, float] = {}  # For deploy/probes.py.
+        self.down_shards: list[Shard] = []  # Known once a request has met one.
+        self._shards_check_at = 0.0
         # By process. redis-py's pool and pipeline take much more CPU.
         self._idle: defaultdict[int, list[Any]] = defaultdict(list)
 
@@ -105,11 +108,15 @@ class ConnectionPool:
         """Send commands that are safe to resend. Error replies are in the list.
         ``then`` turns the replies into more commands for the same connection."""
         deadline, delays = _deadline.get(None) or self.deadline(None), retry_delays()
+        if self.down_shards:
+            self._check_shards()
         with until(deadline):
             while True:
                 try:
                     return self._send_once(commands, then)
                 except (RedisError, OSError) as error:
+                    if is_shard_down(error):
+                        self._check_shards()
                     left_s = deadline.resend - time.monotonic()
                     if left_s <= 0 or not is_outage(error):
                         raise
@@ -123,6 +130,15 @@ class ConnectionPool:
     def close(self) -> None:
         for connection in self._take_idle():
             connection.disconnect()
+
+    def _check_shards(self) -> None:
+        """Update ``down_shards`` if that is due, with the shortest wait."""
+        if (now := time.monotonic()) < self._shards_check_at:
+            return
+        self._shards_check_at = now + _SHARDS_CHECK_S
+        send = partial(self._send_once, then=None)
+        with suppress(RedisError, OSError), until(Deadline(resend=0, reply=0)):
+            self.down_shards = run_trips(ask_down_shards(), send)
 
     def _take_idle(self) -> Iterator[Any]:
         with suppress(IndexError):

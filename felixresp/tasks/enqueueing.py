@@ -38,7 +38,7 @@ def enqueue(
                 hooks.enter(stack, app.enqueue_hooks, call.message, loop)
             for connection, messages in _by_connection(batch) if jobs else ():
                 drivers.insert(connection, messages)
-            for stream, group in _by_stream(batch).items():
+            for stream, group in _by_stream(app, batch).items():
                 with until(app.server.deadline(app.enqueue_timeout)):
                     entry_ids = producer.add_jobs(app.server, stream, group)
                 jobs |= _jobs(stream, group, entry_ids)
@@ -50,7 +50,7 @@ async def aenqueue(app: App, calls: Iterable[Call[R]]) -> list[Job[R]]:
     # The usual call: a fast path.
     if len(listed) == 1 and not app.enqueue_hooks and listed[0].task.connection is None:
         task, message = listed[0].task, listed[0].message
-        stream = task.queue.stream_for(message)
+        stream = task.queue.stream_for(message, app.server.down_shards)
         (entry_id,) = await pipeline.add_jobs(app.server, stream, listed, timeout_s)
         return [Job(task, message.id, (stream, entry_id))]
     jobs, may_block = _outbox_jobs(listed), any(map(_may_block, app.enqueue_hooks))
@@ -65,7 +65,7 @@ async def aenqueue(app: App, calls: Iterable[Call[R]]) -> list[Job[R]]:
                     await hooks.aenter(stack, app.enqueue_hooks, call.message)
             for connection, messages in _by_connection(batch):
                 await drivers.ainsert(connection, messages)
-            for stream, group in _by_stream(batch).items():
+            for stream, group in _by_stream(app, batch).items():
                 entry_ids = await pipeline.add_jobs(
                     app.server, stream, group, timeout_s
                 )
@@ -138,9 +138,10 @@ def _by_connection(calls: list[Call[R]]) -> Iterable[tuple[Any, list[Message]]]:
     return groups.values()
 
 
-def _by_stream(calls: list[Call[R]]) -> dict[str, list[Call[R]]]:
+def _by_stream(app: App, calls: list[Call[R]]) -> dict[str, list[Call[R]]]:
     groups: dict[str, list[Call[R]]] = {}
     for call in calls:
         if call.task.connection is None:
-            groups.setdefault(call.task.queue.stream_for(call.message), []).append(call)
+            stream = call.task.queue.stream_for(call.message, app.server.down_shards)
+            groups.setdefault(stream, []).append(call)
     return groups

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
 from felixresp.client.partitions import partition_for, partition_keys
 from felixresp.client.round_trips import Command
+from felixresp.client.shards import Shard, lies_in
 from felixresp.job_format import GROUP, HASH_TAG
 from felixresp.tasks.cron import Cron
 from felixresp.tasks.errors import YEAR_S
@@ -57,13 +59,17 @@ class Queue:
         # No job within its timeout is overdue.
         return {"overdue-ms": int(self.longest_timeout_s + 60) * 1000}
 
-    def stream_for(self, message: Message) -> str:
-        """Jobs of one key, or else of one unique value, share a partition."""
+    def stream_for(self, message: Message, down_shards: Sequence[Shard] = ()) -> str:
+        """Jobs of one key, or else of one unique value, share a partition. Other jobs
+        avoid the shards that are down."""
         if self.partitions == 1:
             return self.name
         if together := message.key or message.unique:
             return partition_for(self.name, self.partitions, together)
-        return random.choice(self.streams)
+        streams = self.streams
+        if down_shards:
+            streams = [s for s in streams if not lies_in(down_shards, s)] or streams
+        return random.choice(streams)
 
     def setup(self, stream: str) -> list[Command]:
         """One transaction that may be sent at any time. It replies BUSYGROUP within."""

@@ -15,7 +15,7 @@ import sys
 import threading
 from argparse import _SubParsersAction
 from base64 import b64encode
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import timedelta
 from unittest.mock import patch
 
@@ -232,6 +232,33 @@ def test_a_tool_waits_for_a_failover_of_its_shard(tmp_path, tool):
             status, _, errors = tool(f"pause {node.url} {key} workers --yes")
 
         assert (status, errors) == (0, "")
+
+
+@pytest.mark.slow
+def test_jobs_without_a_key_avoid_a_shard_until_it_is_back(tmp_path):
+    lost, healthy = partition_keys("wide", 2)
+    key = next(k for k in map(str, range(100)) if partition_for("wide", 2, k) == lost)
+    with Node(tmp_path) as node, redis.Redis(HOST, node.port) as client:
+        add_users(client)
+        app, tasks = outage_app.create(Outage(node, 0, None).url("producer"), ["wide"])
+        task = tasks["wide"]
+
+        def enqueue_batch():
+            with suppress(redis.ConnectionError):
+                return app.enqueue_many([task.prepare(n) for n in range(50)])
+
+        with closing(app), patch("felixresp.tasks.connection.OUTAGE_MAX_S", 0):
+            os.kill(pid := node.children()["shard 0"], signal.SIGSTOP)
+            until(enqueue_batch)
+            before = client.xlen(healthy)
+            for name in ("enqueue", "aenqueue", "aenqueue_many") * 20:
+                call(name, task, None)
+            assert client.xlen(healthy) == before + 60
+            with pytest.raises(redis.ConnectionError, match="shard 0 is down"):
+                task.using(key=key).enqueue(1)
+
+            os.kill(pid, signal.SIGCONT)
+            until(lambda: enqueue_batch() and client.xlen(lost) > 0)
 
 
 @pytest.fixture
