@@ -7,13 +7,14 @@ from itertools import permutations
 
 import pytest
 
+from felixresp.server.failover.peer_checks import ALONE
 from felixresp.shards.isolation import isolated_nodes
 from felixresp.shards.placement import next_handover, nodes_for
 from felixresp.shards.reachability import Reachability
 from felixresp.storage.survey import Machine
 from tests.shards.simulation import Cluster
 from tests.shards.test_placement import A, B, survey
-from tests.support.waiting import Deadline
+from tests.support.waiting import WAIT_S, Deadline
 
 
 @pytest.mark.parametrize(
@@ -103,3 +104,33 @@ def test_the_closed_port_of_one_primary_counts_until_it_opens(monkeypatch):
         running.cancel()
 
     asyncio.run(scenario())
+
+
+class NobodyAnswers:
+    async def answers(self, _address):
+        return False
+
+    accepts = answers
+
+    async def why_cut_off(self, _own, _others, _before):
+        return ALONE
+
+
+@pytest.mark.parametrize(("stale", "fault"), [([0], ""), ([0, 1], ALONE)])
+def test_the_last_node_is_ready_while_it_has_any_postgresql(stale, fault, monkeypatch):
+    now_s, faults = 0, asyncio.Queue()
+    monkeypatch.setattr("felixresp.shards.reachability.seconds", lambda: now_s)
+    monkeypatch.setattr("felixresp.shards.reachability.report_fault", faults.put_nowait)
+    seen = survey("ab", "ab")
+    reachability = Reachability(NobodyAnswers(), A, seen, wake=lambda: None)
+    now_s = 60
+    reachability.follow(seen._replace(stale=stale))
+
+    async def first_fault():
+        running = asyncio.create_task(reachability.run())
+        try:
+            return await asyncio.wait_for(faults.get(), WAIT_S)
+        finally:
+            running.cancel()
+
+    assert asyncio.run(first_fault()) == fault

@@ -7,17 +7,20 @@ import os
 import signal
 import socket
 from contextlib import ExitStack, suppress
+from math import inf
+from types import SimpleNamespace
 
 import pytest
 from redis import Redis
 
+from felixresp.server.failover import cut_off
 from felixresp.server.failover.peer_checks import PeerChecks
 from tests.cli.test_probes import why_not
 from tests.shards.nodes import Node, key_in, owners, shards_list
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
-from tests.support.waiting import until
+from tests.support.waiting import WAIT_S, until
 from tests.support.wire import Lost, Refused, Wire
 
 pytestmark = pytest.mark.slow
@@ -136,6 +139,34 @@ def test_an_open_port_is_no_answer_and_a_closed_one_no_sign_of_a_fault():
 
     with socket.create_server((HOST, 0)) as listener:
         asyncio.run(check(listener.getsockname(), (HOST, free_port())))
+
+
+def test_peers_are_still_asked_after_a_restart_in_place(tmp_path, monkeypatch):
+    def first_fault(store):
+        relay = SimpleNamespace(primary=None)
+        faults = asyncio.Queue()
+        monkeypatch.setattr(cut_off, "report_fault", faults.put_nowait)
+        watch = cut_off.CutOffWatch(store, relay, None, None)
+
+        async def check():
+            running = asyncio.create_task(watch._keep_checking())
+            try:
+                return await asyncio.wait_for(faults.get(), WAIT_S)
+            finally:
+                running.cancel()
+
+        return asyncio.run(check())
+
+    monkeypatch.setattr(cut_off, "RESTART_ENVIRONMENT", inherited := {})
+    monkeypatch.setattr(cut_off, "_GRACE_S", 0)
+    with ServerProcess.start(tmp_path) as other:
+        peers = [SimpleNamespace(host=HOST, port=other.port)]
+        assert first_fault(SimpleNamespace(lease_until_s=inf, peers=peers)) == ""
+        for name, value in inherited.items():
+            monkeypatch.setenv(name, value)
+
+        restarted = SimpleNamespace(lease_until_s=0, peers=[])
+        until(lambda: f"{HOST}:{other.port} serves" in first_fault(restarted))
 
 
 def test_a_hung_shard_does_not_keep_its_node_from_stopping(tmp_path):
