@@ -89,7 +89,7 @@ class Backups:
         if checkpointer.failing:
             raise CommandError(save_failed(self._dataset.store.write_error()))
         checkpointer.held = True
-        return self._can_pause(now_ms) and not checkpointer.due
+        return self._can_pause(now_ms) and not checkpointer.imminent
 
     def take_snapshot(
         self, client_id: int, now_ms: int, lift: Callable[[], None]

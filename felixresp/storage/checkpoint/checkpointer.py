@@ -201,6 +201,11 @@ class Checkpointer:
         return self._due_ms is not None and self._due_ms <= self._now_ms
 
     @property
+    def imminent(self) -> bool:
+        """Whether one is due and has changes to store; else it may wait for ever."""
+        return self.tail_bytes > 0 and self.due
+
+    @property
     def _limit_bytes(self) -> int:
         """The journal size at which a checkpoint is due.
 

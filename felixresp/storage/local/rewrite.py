@@ -102,7 +102,7 @@ class Rewriter:
         if not (asked or self._too_large):
             return None
         due = self._request_is_due() if asked else self._unused_for_long()
-        saving = checkpointer.pending or (checkpointer.due and checkpointer.tail_bytes)
+        saving = checkpointer.pending or checkpointer.imminent
         if saving or self._database.has_readers or not due:
             return _WAITING_MS
         self._begin()

@@ -12,7 +12,7 @@ import pytest
 from tests.shards.nodes import Node, key_in
 from tests.storage.space.tmpfs import Tmpfs
 from tests.support.server_process import FELIXRESP, ServerProcess
-from tests.support.waiting import until
+from tests.support.waiting import WAIT_S, until
 from tests.support.wire import Refused, Wire
 
 pytestmark = pytest.mark.slow
@@ -259,6 +259,23 @@ def test_a_shard_that_has_room_checkpoints_its_deletions_for_another(disk):
         enqueue(wire, 500, first)
 
         assert wire.call("XLEN", first) == 500
+
+
+def test_idle_shards_are_backed_up_while_space_is_low_and_after(disk, tmp_path):
+    with (
+        Node(disk.path / "data", 2, wrapper=disk.wrapper) as node,
+        Wire(node.server.port) as wire,
+    ):
+        enqueue(wire, 5, key_in(0, 2))
+        wire.call("SAVE")
+        disk.fill(leave_bytes=3 * 2**20)
+        wire.call("SAVE")
+        until(lambda: "commands that add data are refused" in node.log)
+
+        backup = *FELIXRESP, "backup", node.url
+        assert subprocess.call([*backup, tmp_path / "low"], timeout=WAIT_S) == 0
+        disk.free()
+        assert subprocess.call([*backup, tmp_path / "freed"], timeout=WAIT_S) == 0
 
 
 def test_shards_keep_each_others_reserve_and_get_each_others_space(disk):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from contextlib import suppress
 from pathlib import Path
@@ -27,11 +28,12 @@ class Tmpfs:
         self.wrapper = "nsenter", f"-t{pid}", "-U", "-m", "-w", "--preserve-credentials"
         self._other = Path(f"/proc/{pid}/root{path}/other")
 
-    def fill(self) -> None:
-        """Take all free space, as another program would."""
+    def fill(self, leave_bytes: int = 0) -> None:
+        """Take the free space, as another program would."""
         with self._other.open("ab", buffering=0) as file, suppress(OSError):
             while True:
                 file.write(bytes(2**20))
+        os.truncate(self._other, self._other.stat().st_size - leave_bytes)
 
     def free(self) -> None:
         self._other.unlink()
