@@ -108,9 +108,9 @@ class ConnectionPool:
         """Send commands that are safe to resend. Error replies are in the list.
         ``then`` turns the replies into more commands for the same connection."""
         deadline, delays = _deadline.get(None) or self.deadline(None), retry_delays()
-        if self.down_shards:
-            self._check_shards()
         with until(deadline):
+            if self.down_shards:
+                self._check_shards()
             while True:
                 try:
                     return self._send_once(commands, then)
@@ -132,12 +132,12 @@ class ConnectionPool:
             connection.disconnect()
 
     def _check_shards(self) -> None:
-        """Update ``down_shards`` if that is due, with the shortest wait."""
+        """Update ``down_shards`` if that is due, within the caller's deadline."""
         if (now := time.monotonic()) < self._shards_check_at:
             return
         self._shards_check_at = now + _SHARDS_CHECK_S
         send = partial(self._send_once, then=None)
-        with suppress(RedisError, OSError), until(Deadline(resend=0, reply=0)):
+        with suppress(RedisError, OSError):
             self.down_shards = run_trips(ask_down_shards(), send)
 
     def _take_idle(self) -> Iterator[Any]:

@@ -67,9 +67,11 @@ class Queue:
         if together := message.key or message.unique:
             return partition_for(self.name, self.partitions, together)
         streams = self.streams
-        if down_shards:
-            streams = [s for s in streams if not lies_in(down_shards, s)] or streams
-        return random.choice(streams)
+        stream = random.choice(streams)
+        while down_shards and len(streams) > 1 and lies_in(down_shards, stream):
+            streams.remove(stream)
+            stream = random.choice(streams)
+        return stream
 
     def setup(self, stream: str) -> list[Command]:
         """One transaction that may be sent at any time. It replies BUSYGROUP within."""
