@@ -14,7 +14,7 @@ from felixresp.shards.reachability import Reachability
 from felixresp.storage.survey import Machine
 from tests.shards.simulation import Cluster
 from tests.shards.test_placement import A, B, survey
-from tests.support.waiting import WAIT_S, Deadline
+from tests.support.waiting import Deadline, first_item
 
 
 @pytest.mark.parametrize(
@@ -126,11 +126,4 @@ def test_the_last_node_is_ready_while_it_has_any_postgresql(stale, fault, monkey
     now_s = 60
     reachability.follow(seen._replace(stale=stale))
 
-    async def first_fault():
-        running = asyncio.create_task(reachability.run())
-        try:
-            return await asyncio.wait_for(faults.get(), WAIT_S)
-        finally:
-            running.cancel()
-
-    assert asyncio.run(first_fault()) == fault
+    assert first_item(faults, reachability.run()) == fault

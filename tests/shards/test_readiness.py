@@ -20,7 +20,7 @@ from tests.shards.nodes import Node, key_in, owners, shards_list
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
-from tests.support.waiting import WAIT_S, until
+from tests.support.waiting import first_item, until
 from tests.support.wire import Lost, Refused, Wire
 
 pytestmark = pytest.mark.slow
@@ -147,15 +147,7 @@ def test_peers_are_still_asked_after_a_restart_in_place(tmp_path, monkeypatch):
         faults = asyncio.Queue()
         monkeypatch.setattr(cut_off, "report_fault", faults.put_nowait)
         watch = cut_off.CutOffWatch(store, relay, None, None)
-
-        async def check():
-            running = asyncio.create_task(watch._keep_checking())
-            try:
-                return await asyncio.wait_for(faults.get(), WAIT_S)
-            finally:
-                running.cancel()
-
-        return asyncio.run(check())
+        return first_item(faults, watch._keep_checking())
 
     monkeypatch.setattr(cut_off, "RESTART_ENVIRONMENT", inherited := {})
     monkeypatch.setattr(cut_off, "_GRACE_S", 0)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
 T = TypeVar("T")
 WAIT_S = 30.0
@@ -27,3 +28,16 @@ def until(condition: Callable[[], T]) -> T:
         deadline.check()
         time.sleep(0.01)
     return value
+
+
+def first_item(queue: asyncio.Queue[T], producer: Coroutine[Any, Any, None]) -> T:
+    """Run an endless coroutine until it has put an item in the queue."""
+
+    async def wait() -> T:
+        running = asyncio.create_task(producer)
+        try:
+            return await asyncio.wait_for(queue.get(), WAIT_S)
+        finally:
+            running.cancel()
+
+    return asyncio.run(wait())
