@@ -35,13 +35,13 @@ class Attempt:
 
     @property
     def is_spent(self) -> bool:
-        """Whether a worker has died in the last attempt."""
+        """Tell whether a worker has died in the last attempt."""
         return self.is_last and self._reason == _BEGUN
 
     @property
     def concurrency_max(self) -> int | None:
-        """How many attempts like this may run together, if whole workers have died in
-        the earlier ones."""
+        """Return how many attempts like this may run together, if whole workers have
+        died in the earlier ones."""
         # One death is routine, and a redriven task begins with attempt 2.
         unlimited = 1 if self.is_last and self._reason in (b"", _GIVEN_BACK) else 2
         if not self._limit or self.number <= unlimited:
@@ -52,14 +52,18 @@ class Attempt:
 
     @property
     def needs_refund(self) -> bool:
-        """A first delivery goes without, since each would cost two more commits."""
+        """Tell whether to refund the attempt on receipt.
+
+        A first delivery goes without, since each would cost two more commits.
+        """
         return self.is_last or self.number > 1
 
     def refund(self, streams: Streams, claim: Claim) -> None:
         with suppress(ResponseError):  # As from an ACL. Then deliveries count.
             self._limit = streams.max_attempts(claim.queue)  # Operators can change it.
             if job := streams.job(claim):
-                self.number, self._reason = job[b"attempts"], job[b"reason"]
+                self.number = job[b"attempts"]
+                self._reason = job[b"reason"]
                 streams.set_attempts(claim, max(self.number - 1, 0))
                 self._is_refunded = True
 
@@ -71,10 +75,12 @@ class Attempt:
             streams.set_attempts(claim, self.number)
 
     def nack_options(self, mode: str) -> tuple[str | bytes | int, ...]:
-        """What a nack needs to leave the right count."""
+        """Return what a nack needs to leave the right count."""
         if not self._is_refunded:
             return ()
         if mode != "SILENT":
             return "RETRYCOUNT", self.number
-        reason = ("REASON", self._reason or _GIVEN_BACK) if self._is_noted else ()
-        return "RETRYCOUNT", max(self.number - 1, 0), *reason
+        earlier = max(self.number - 1, 0)
+        if self._is_noted:
+            return "RETRYCOUNT", earlier, "REASON", self._reason or _GIVEN_BACK
+        return "RETRYCOUNT", earlier

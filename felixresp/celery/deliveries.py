@@ -48,7 +48,8 @@ class Deliveries:
         self._announced: dict[str, str] = {}  # The consumer's name, by queue.
 
     def attach(self, channel: Any) -> None:
-        self._streams, self._has_failed = channel.streams, False
+        self._streams = channel.streams
+        self._has_failed = False
         self._timeout_s = channel.heartbeat_timeout
         self._heartbeat.key_prefix = channel.global_keyprefix
         hold_max_s = self._streams.own_setting("follow-max-ms") / 1000
@@ -57,7 +58,10 @@ class Deliveries:
         channel.qos.restore_at_shutdown = False
 
     def announce(self, queues: list[str], consumer: str) -> None:
-        """Before a poll, so that a worker which freezes in it keeps nothing."""
+        """Tell the server that this consumer sends heartbeats.
+
+        Call this before a poll, so that a worker which freezes in it keeps nothing.
+        """
         for queue in queues:
             if self._announced.get(queue) != consumer:
                 with suppress(ResponseError):
@@ -65,7 +69,7 @@ class Deliveries:
                 self._announced[queue] = consumer
 
     def receive(self, entries: list[Entry], polled_at: float) -> list[Entry]:
-        """Return those that the worker does not hold already."""
+        """Hold a poll's entries, and return those that were not held already."""
         self._has_failed = False
         with self._lock:
             new = [entry for entry in entries if not self._adopt(entry.claim)]
@@ -78,20 +82,24 @@ class Deliveries:
         return new
 
     def _adopt(self, claim: Claim) -> bool:
-        delivery = self._held.get(claim[:2])
+        """Give a task that is held already its newer claim. Return False for any
+        other."""
+        delivery = self._held.get((claim.queue, claim.entry_id))
         if delivery is not None:
             self._heartbeat.release(delivery.claim)
             delivery.claim = claim
         return delivery is not None
 
     def _add(self, entry: Entry, polled_at: float) -> Delivery:
-        claim, limit = entry.claim, self._streams.own_setting("max-attempts")
+        claim = entry.claim
+        limit = self._streams.own_setting("max-attempts")
         attempt = Attempt(entry.deliveries + 1, limit)
-        self._held[claim[:2]] = delivery = Delivery(claim, claim, attempt, polled_at)
+        delivery = Delivery(claim, claim, attempt, polled_at)
+        self._held[claim.queue, claim.entry_id] = delivery
         return delivery
 
     def find(self, tag: Claim) -> Delivery | None:
-        delivery = self._held.get(tag[:2])
+        delivery = self._held.get((tag.queue, tag.entry_id))
         return delivery if delivery is not None and delivery.tag is tag else None
 
     @property
@@ -99,7 +107,10 @@ class Deliveries:
         return any(one.is_submitted for one in list(self._held.values()))
 
     def start(self, delivery: Delivery) -> bool:
-        """Return False if another worker may have the task by now."""
+        """Mark the task as started, and charge its attempt.
+
+        Return False if another worker may have the task by now.
+        """
         if delivery.is_settled or not self._is_claimed(delivery):
             return False
         with self._lock:
@@ -114,7 +125,10 @@ class Deliveries:
         return not (self._has_failed or self._streams.is_closed)
 
     def _is_claimed(self, delivery: Delivery) -> bool:
-        """The worker may have been frozen or cut off since the delivery."""
+        """Tell whether this worker still has the claim.
+
+        The worker may have been frozen or cut off since the delivery.
+        """
         if time.monotonic() < delivery.polled_at + min(_FRESH_S, self._timeout_s):
             return True
         if not self._is_connected:
@@ -144,17 +158,22 @@ class Deliveries:
         claim = delivery.claim if delivery else tag
         options = delivery.attempt.nack_options(mode) if delivery else ()
         command = self._streams.nack_command(claim, mode, reason)
-        self._settle(claim, (*command, *options))
+        self._settle(claim, (*command, *options), is_silent=mode == "SILENT")
 
     def _remove(self, tag: Claim) -> Delivery | None:
         with self._lock:
             if delivery := self.find(tag):
                 delivery.is_settled = True
-                del self._held[tag[:2]]
+                del self._held[tag.queue, tag.entry_id]
             return delivery
 
-    def _settle(self, claim: Claim, *commands: Command) -> None:
-        """Only the last command is needed, so only that is retried."""
+    def _settle(
+        self, claim: Claim, *commands: Command, is_silent: bool = False
+    ) -> None:
+        """Send an ack or nack, or leave it to the heartbeat process in an outage.
+
+        Only the last command is needed, so only that is retried.
+        """
         is_sent = False
         try:
             if self._is_connected:
@@ -167,9 +186,9 @@ class Deliveries:
             self._has_failed = not is_full(error)
         finally:
             if not is_sent:
-                self._heartbeat.settle(claim, commands[-1])
+                self._heartbeat.settle(claim, commands[-1], is_silent=is_silent)
             with self._lock:
-                again = self._held.get(claim[:2])
+                again = self._held.get((claim.queue, claim.entry_id))
                 if again is None or again.claim != claim:
                     self._heartbeat.release(claim)
 

@@ -32,8 +32,11 @@ class Heartbeat:
     def configure(
         self, servers: list[dict[str, Any]], timeout_s: float, hold_max_s: float
     ) -> None:
-        """The first call starts the process. ``servers`` are arguments of redis-py's
-        ConnectionPool, in the order in which to try them."""
+        """Send the process its settings.
+
+        The first call starts the process. ``servers`` are arguments of redis-py's
+        ConnectionPool, in the order in which to try them.
+        """
         with self._lock:
             is_first = not self._settings
             self._settings = "configure", servers, timeout_s, hold_max_s
@@ -59,10 +62,10 @@ class Heartbeat:
             self._held.discard(claim)
             self._send(self._call("release", claim))
 
-    def settle(self, claim: Claim, command: Command) -> None:
+    def settle(self, claim: Claim, command: Command, *, is_silent: bool) -> None:
         """Retry this ack or nack until a server takes it."""
         with self._lock:
-            self._send((*self._call("settle", claim), command))
+            self._send((*self._call("settle", claim), command, is_silent))
 
     def stop(self) -> None:
         with self._lock:
@@ -128,7 +131,8 @@ class Heartbeat:
                     self._send_state()
 
     def _use_threads(self, cause: str) -> None:
-        self._process, self._fallback = None, Sender(os.getpid())
+        self._process = None
+        self._fallback = Sender(os.getpid())
         _log.warning(
             "the heartbeat process cannot run (%s), so threads send the heartbeats: if"
             " tasks block this process, raise the transport option heartbeat_timeout",

@@ -17,7 +17,7 @@ import time
 from collections import deque
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 import redis
 
@@ -37,17 +37,32 @@ _NO_ENTRY = f"{2**63}-0"
 _TIMEOUTS: dict[str, Any] = {"socket_timeout": 5, "socket_connect_timeout": 2}
 
 
+class _Unsettled(NamedTuple):
+    """An ack or nack that no server has taken yet."""
+
+    entry_id: str
+    command: Command
+    is_silent: bool  # A nack that only gives the task back.
+
+
 def heartbeat_command(
     key: str, consumer: str, timeout_s: float, *entry_ids: str
 ) -> Command:
-    """Without IDs it only tells the server that the consumer sends heartbeats."""
+    """Return the command that extends these claims.
+
+    Without IDs it only tells the server that the consumer sends heartbeats.
+    """
     ids = entry_ids or (_NO_ENTRY,)
-    start = "XEXTEND", key, GROUP, int(timeout_s * 1000)
-    return *start, "IDS", len(ids), *ids, "CONSUMER", consumer, "HEARTBEAT"
+    command: Command = ("XEXTEND", key, GROUP, int(timeout_s * 1000))
+    command += ("IDS", len(ids), *ids, "CONSUMER", consumer, "HEARTBEAT")
+    return command
 
 
 class Sender:
-    """Each queue has a thread, so that a shard that is away delays no other."""
+    """Sends the heartbeats and the postponed acks of one worker.
+
+    Each queue has a thread, so that a shard that is away delays no other.
+    """
 
     def __init__(self, worker_pid: int) -> None:
         self._worker_stat = Path(f"/proc/{worker_pid}/stat")
@@ -72,7 +87,8 @@ class Sender:
         self, servers: list[dict[str, Any]], timeout_s: float, hold_max_s: float
     ) -> None:
         self._servers = servers
-        self._timeout_s, self._hold_max_s = timeout_s, hold_max_s
+        self._timeout_s = timeout_s
+        self._hold_max_s = hold_max_s
 
     def expect(self, within_s: float) -> None:
         self._hung_at = time.monotonic() + within_s
@@ -84,9 +100,11 @@ class Sender:
         if queue := self._queues.get((key, consumer)):
             queue.held_since.pop(entry_id, None)
 
-    def settle(self, key: str, consumer: str, entry_id: str, command: Command) -> None:
+    def settle(
+        self, key: str, consumer: str, entry_id: str, command: Command, is_silent: bool
+    ) -> None:
         queue = self._queue(key, consumer)
-        queue.unsettled.append((entry_id, command))
+        queue.unsettled.append(_Unsettled(entry_id, command, is_silent))
         queue.wakeup.set()
 
     def flush(self) -> None:
@@ -96,8 +114,7 @@ class Sender:
 
     def _is_over(self, queue: _Queue) -> bool:
         waits_s = [
-            _GIVE_BACK_S if "SILENT" in command else FLUSH_S
-            for _, command in queue.unsettled.copy()
+            _GIVE_BACK_S if one.is_silent else FLUSH_S for one in queue.unsettled.copy()
         ]
         return time.monotonic() >= self._ended_at + max(waits_s, default=0)
 
@@ -118,7 +135,7 @@ class Sender:
             with self._lock:
                 oldest = now - self._hold_max_s
                 ids = [id_ for id_, at in queue.held_since.items() if at > oldest]
-                ids += [id_ for id_, _ in queue.unsettled]
+                ids += [one.entry_id for one in queue.unsettled]
                 if ids:
                     used_at = now
                 elif now > used_at + _LINGER_S:
@@ -129,7 +146,10 @@ class Sender:
         queue.disconnect()
 
     def _is_worker_frozen(self) -> bool:
-        """By a hang or SIGSTOP. A frozen container or machine stops us too."""
+        """Tell whether the worker hangs or has had SIGSTOP.
+
+        A frozen container or machine stops us too.
+        """
         if time.monotonic() > self._hung_at:
             return True
         try:
@@ -146,17 +166,20 @@ class _Queue:
         self.key = key
         self.consumer = consumer
         self.held_since: dict[str, float] = {}  # By entry ID.
-        self.unsettled: deque[tuple[str, Command]] = deque()
+        self.unsettled: deque[_Unsettled] = deque()
         self.wakeup = threading.Event()
         self._servers = deque(servers)
         self._connection: Any = None
 
     def send(self, ids: list[str], timeout_s: float) -> bool:
-        """Return False if the server is unavailable."""
+        """Send a heartbeat, then the waiting acks and nacks.
+
+        Return False if the server is unavailable.
+        """
         try:
             self._heartbeat(ids, timeout_s)
             for _ in range(min(len(self.unsettled), _SETTLE_MAX)):
-                reply = self._call(self.unsettled[0][1])
+                reply = self._call(self.unsettled[0].command)
                 if isinstance(reply, Exception) and is_transient(reply):
                     return False
                 self.unsettled.popleft()
@@ -173,11 +196,23 @@ class _Queue:
         if isinstance(reply, Exception):
             # As from an ACL or a server of 0.4.0. After a read that finds nothing, the
             # claims follow this connection.
-            read = "XREADGROUP", "GROUP", GROUP, self.consumer
-            self._call((*read, "STREAMS", self.key, _NO_ENTRY))
+            self._call(
+                (
+                    "XREADGROUP",
+                    "GROUP",
+                    GROUP,
+                    self.consumer,
+                    "STREAMS",
+                    self.key,
+                    _NO_ENTRY,
+                )
+            )
 
     def _call(self, command: Command) -> Any:
-        """An error reply is returned, unless another server may do better."""
+        """Send a command, and return its reply.
+
+        An error reply is returned, unless another server may do better.
+        """
         if self._connection is None:
             pool = redis.ConnectionPool(**self._servers[0] | _TIMEOUTS)
             self._connection = pool.make_connection()
@@ -204,7 +239,10 @@ def main() -> None:
     sender = Sender(worker_pid)
 
     def end_with_worker() -> None:
-        """A process that it has forked may keep the pipe open."""
+        """Exit once the worker has ended.
+
+        A process that it has forked may keep the pipe open.
+        """
         while os.getppid() == worker_pid:
             time.sleep(RETRY_S)
         sender.flush()

@@ -26,7 +26,10 @@ _ATTRIBUTES = "_closing _fanout_queues _get_message_priority _in_poll _queue_cyc
 
 
 def check_kombu() -> None:
-    """Raises ImportError. A method that kombu no longer calls would lose tasks."""
+    """Raise ImportError if kombu has changed, and warn if it is not tested.
+
+    A method that kombu no longer calls would lose tasks.
+    """
     known = {*dir(Channel), *Channel.__init__.__code__.co_names}
     changed = [name for name in _ATTRIBUTES.split() if name not in known]
     changed += [name for name in _METHODS if _parameters(name) != _METHODS[name]]

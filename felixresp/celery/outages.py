@@ -30,7 +30,8 @@ _BACKEND_DEFAULTS = {
 def wait_out_outages(app: Any) -> None:
     if not app.conf.result_backend_always_retry:  # Else its own limits hold.
         add_defaults(app, _BACKEND_DEFAULTS)
-    send, retries = app.amqp.send_task_message, app.conf.task_publish_retry
+    send = app.amqp.send_task_message
+    retries = app.conf.task_publish_retry
 
     def send_with_retries(producer: Any, *args: Any, **options: Any) -> Any:
         connection = producer.connection

@@ -19,9 +19,10 @@ _consumers: WeakSet[Any] = WeakSet()  # Of the workers in this process.
 
 
 def patch_pool(sender: Any, **_: object) -> None:
-    """For the signal worker_ready."""
+    """Apply the workarounds for the worker's pool, on the signal worker_ready."""
     _consumers.add(sender)
-    pool, hub = sender.pool, sender.hub
+    pool = sender.pool
+    hub = sender.hub
     if pool.is_green or isinstance(pool, thread.TaskPool | solo.TaskPool):
         _report_escaped_errors(pool)
     if hub is None:
@@ -41,15 +42,16 @@ def is_told_to_stop() -> bool:
 
 
 def is_shutting_down(channel: object) -> bool:
-    """Whether the channel feeds a worker that was told to stop. The solo and gevent
-    pools block in the middle of a batch, where Celery does not check."""
+    """Tell whether the channel feeds a worker that was told to stop. The solo and
+    gevent pools block in the middle of a batch, where Celery does not check."""
     if not is_told_to_stop():
         return False
     return any(getattr(c.task_consumer, "channel", None) is channel for c in _consumers)
 
 
 def abort_of(pool: Any) -> type[BaseException] | None:
-    """If tasks wait inside the pool: the exception that quietly ends one there."""
+    """Return the exception that quietly ends a task which waits inside the pool, or
+    None if no tasks wait there."""
     if pool.is_green:
         greenlet_exit: type[BaseException] = import_module("greenlet").GreenletExit
         return greenlet_exit
@@ -57,14 +59,20 @@ def abort_of(pool: Any) -> type[BaseException] | None:
 
 
 def free_slot(pool: Any) -> None:
-    """For a task that does not start. Not at once: that recurses into the next."""
+    """Free the slot of a task that does not start.
+
+    The event loop does so later: doing it at once would recurse into the next task.
+    """
     for consumer in _consumers:
         if consumer.pool is pool and consumer.hub and pool.uses_semaphore:
             consumer.hub.call_soon(consumer.controller.semaphore.release)
 
 
 def _report_escaped_errors(pool: Any) -> None:
-    """If the backend refuses a task's failure too, these pools report no end at all."""
+    """Make the pool report an exception that escapes Celery's tracer.
+
+    If the backend refuses a task's failure too, these pools report no end at all.
+    """
     on_apply = pool.on_apply
 
     def run(trace: Any, /, *args: Any, **kwargs: Any) -> Any:
@@ -80,9 +88,13 @@ def _report_escaped_errors(pool: Any) -> None:
 
 
 def _keep_running_tasks(pool: Any) -> None:
-    """At a shutdown or a reconnect, the pool forgets tasks that it has sent to its
-    processes. They would run without an ack, and delay the exit by 30 seconds."""
-    flush, inner = pool.flush, pool._pool
+    """Make the prefork pool remember its running tasks when it is flushed.
+
+    At a shutdown or a reconnect, the pool forgets tasks that it has sent to its
+    processes. They would run without an ack, and delay the exit by 30 seconds.
+    """
+    flush = pool.flush
+    inner = pool._pool
 
     def flush_unsent() -> None:
         jobs = dict(inner._cache)
@@ -104,8 +116,11 @@ def _keep_running_tasks(pool: Any) -> None:
 
 
 def _add_wakeup(hub: Any) -> None:
-    """In kombu 5.6 neither a thread's ack nor SIGTERM wakes the event loop, so a
-    worker at its prefetch limit would idle for up to 10 seconds."""
+    """Make ``call_soon`` and a shutdown wake the event loop.
+
+    In kombu 5.6 neither a thread's ack nor SIGTERM wakes the event loop, so a worker at
+    its prefetch limit would idle for up to 10 seconds.
+    """
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     call_soon = hub.call_soon

@@ -25,7 +25,10 @@ from felixresp.worker.failures import Failure, reason_of
 
 @cache
 def request_class(base: Any) -> Any:
-    """A task may have a Request of its own, whose methods run inside these."""
+    """Return a Request class that combines ours with ``base``.
+
+    A task may have a Request of its own, whose methods run inside these.
+    """
     if issubclass(base, _Request):
         return base
     return type("Request", (_Request, base), {})
@@ -44,10 +47,14 @@ class _Request(request.Request):
             self.delivery = self._deliveries.find(message.delivery_tag)
 
     def __init_subclass__(cls) -> None:
-        """Celery's own subclass replaces these two, and does not call super()."""
+        """Wrap a subclass's ``on_success`` and ``execute_using_pool``.
+
+        Celery's own subclass replaces these two, and does not call super().
+        """
         if "on_success" not in vars(cls):
             return
-        on_success, execute_using_pool = cls.on_success, cls.execute_using_pool
+        on_success = cls.on_success
+        execute_using_pool = cls.execute_using_pool
 
         def on_end(self: _Request, outcome: Any, **kwargs: Any) -> Any:
             # Threads and greenlets pass a task's BaseException, such as SystemExit.
@@ -62,7 +69,8 @@ class _Request(request.Request):
             free_slot(pool)
             return None
 
-        cls.on_success, cls.execute_using_pool = on_end, execute
+        cls.on_success = on_end
+        cls.execute_using_pool = execute
 
     def on_accepted(self, *args: Any, **kwargs: Any) -> Any:
         if not self._abort:
@@ -83,7 +91,7 @@ class _Request(request.Request):
         return False
 
     def on_dropped(self) -> None:
-        """The pool will report no end of this task."""
+        """Mark the task as not started, since the pool will report no end of it."""
         if self.delivery is not None:
             self.delivery.is_started = False
 
@@ -106,7 +114,7 @@ class _Request(request.Request):
         return outcome
 
     def fail_as_lost(self) -> None:
-        """For a task whose last attempt has ended with its worker."""
+        """Fail a task whose last attempt has ended with its worker."""
         msg = "The worker died or froze in the task's last attempt"
         try:
             raise WorkerLostError(msg)
@@ -115,10 +123,15 @@ class _Request(request.Request):
         self.reject()
 
     def _report_failure(self, error: BaseException, exc_info: Any) -> None:
-        """Celery expects a redelivery, but the server makes it a dead letter."""
+        """Report the last attempt's failure to the backend, signals and events.
+
+        Celery expects a redelivery, but the server makes it a dead letter.
+        """
         if not isinstance(error, Exception):  # The caller's get() raises it.
             error = WorkerLostError(repr(error))
-        task, context, traceback = self.task, self._context, exc_info.traceback
+        task = self.task
+        context = self._context
+        traceback = exc_info.traceback
         task.backend.mark_as_failure(
             self.id, error, request=context, store_result=self.store_errors
         )
@@ -133,8 +146,11 @@ class _Request(request.Request):
         self.send_event("task-failed", exception=repr(error), traceback=traceback)
 
     def _settling(self, handler: Any, /, *args: Any, **kwargs: Any) -> Any:
-        """Celery tells the backend first. If that fails, the task would keep its
-        claim and its slot for as long as the worker lives."""
+        """Call one of Celery's handlers, and reject the task if that raises.
+
+        Celery tells the backend first. If that fails, the task would keep its claim and
+        its slot for as long as the worker lives.
+        """
         try:
             return handler(*args, **kwargs)
         except Exception:
@@ -144,7 +160,8 @@ class _Request(request.Request):
 
     def _explain(self, error: BaseException, traceback: str) -> None:
         """Leave the failure on the message, for its ack or nack."""
-        self._timed_out |= isinstance(error, TimeLimitExceeded)
+        if isinstance(error, TimeLimitExceeded):
+            self._timed_out = True
         self.message.failure = reason_of(Failure(error).summary, traceback or "")
 
     def cancel(self, pool: Any, *args: Any, **kwargs: Any) -> None:
@@ -166,6 +183,7 @@ class _Request(request.Request):
         if is_told_to_stop():
             self.on_reject = self.message.reject_log_error
         # Celery would run it again, though it has told the backend that it failed.
-        requeue = requeue and not self._timed_out
+        if self._timed_out:
+            requeue = False
         self._is_requeued = requeue and not self.acknowledged
         return super().reject(requeue=requeue)

@@ -26,7 +26,8 @@ def watch_server(sender: Any, **_: object) -> None:
 
 def _watch(pool: ConnectionPool) -> None:
     connection: Any = pool.connection_class(**pool.connection_kwargs)
-    shortages, pause_s = ShortageLog(_url_of(pool), _log.warning), FIRST_CHECK_S
+    shortages = ShortageLog(_url_of(pool), _log.warning)
+    pause_s = FIRST_CHECK_S
     while True:
         time.sleep(pause_s)
         try:

@@ -47,8 +47,11 @@ _pack: Any = pack_command  # Its stub takes only tuples of one word.
 
 
 class Streams:
-    """Threads and greenlets take turns on one connection. redis-py's client and pool
-    would be an eighth of an enqueue's CPU time."""
+    """A channel's requests to the server.
+
+    Threads and greenlets take turns on one connection. redis-py's client and pool would
+    be an eighth of an enqueue's CPU time.
+    """
 
     def __init__(
         self, pool: ConnectionPool, prefix: str, settings: Mapping[str, object]
@@ -64,7 +67,7 @@ class Streams:
         self.is_closed = False
 
     def own_setting(self, name: str) -> int:
-        """The value that this program stores for its queues."""
+        """Return the value that this program stores for its queues."""
         try:
             return int(str(self._settings[name]))
         except (KeyError, ValueError):
@@ -86,7 +89,8 @@ class Streams:
                 raise
 
     def _usable_connection(self) -> Any:
-        """A new one after a fork, or if the server has closed it."""
+        """Return the connection: a new one after a fork, or if the server has closed
+        it."""
         old = self._connection
         with suppress(RedisError):
             if old.pid == os.getpid() and not (old._sock and old.can_read()):
@@ -96,7 +100,7 @@ class Streams:
         return self._connection
 
     def _ask(self, queue: str, *words: str | bytes | int) -> Any:
-        """Return None if the queue does not exist."""
+        """Send a command. Return None if the queue does not exist."""
         try:
             return self._call(*words)
         except ResponseError as error:
@@ -137,7 +141,10 @@ class Streams:
                 raise
 
     def _has_priority_lists(self, key: str) -> bool:
-        """They may lie in any shard. One that is down must not block this queue."""
+        """Tell whether kombu's lists for this queue's priorities exist.
+
+        They may lie in any shard. One that is down must not block this queue.
+        """
         for step in PRIORITY_STEPS:
             with unless_shard_down():
                 if self._call("EXISTS", f"{key}{Channel.sep}{step}"):
@@ -160,7 +167,8 @@ class Streams:
         return settings
 
     def _expire(self, queue: str) -> Command:
-        key, expiry_ms = self._prefix + queue, self.expiry_ms.get(queue)
+        key = self._prefix + queue
+        expiry_ms = self.expiry_ms.get(queue)
         return ("PEXPIRE", key, expiry_ms) if expiry_ms else ("PERSIST", key)
 
     def renew(self, queue: str) -> None:
@@ -169,21 +177,27 @@ class Streams:
     def add(
         self, queue: str, resend_id: str, words: Sequence[str | bytes | int]
     ) -> bool:
-        """Return False if the queue does not exist."""
-        once = "IDMP", f"{_PROGRAM}-{os.getpid()}", resend_id
-        add = "XADD", self._prefix + queue, "NOMKSTREAM", *once, "*", *words
-        return self._ask(queue, *add) is not None
+        """Add an entry. Return False if the queue does not exist."""
+        key = self._prefix + queue
+        producer = f"{_PROGRAM}-{os.getpid()}"
+        entry_id = self._ask(
+            queue, "XADD", key, "NOMKSTREAM", "IDMP", producer, resend_id, "*", *words
+        )
+        return entry_id is not None
 
     def read_command(
         self, queues: Sequence[str], consumer: str, count: int, *options: str | int
     ) -> Command:
-        start = "XREADGROUP", "GROUP", GROUP, consumer, "CLAIM", _NEVER_IDLE_MS
-        streams = *(self._prefix + queue for queue in queues), *">" * len(queues)
-        return *start, "COUNT", count, "MAXCOUNT", count, *options, "STREAMS", *streams
+        keys = [self._prefix + queue for queue in queues]
+        ids = [">"] * len(keys)
+        command: Command = ("XREADGROUP", "GROUP", GROUP, consumer)
+        command += ("CLAIM", _NEVER_IDLE_MS, "COUNT", count, "MAXCOUNT", count)
+        return *command, *options, "STREAMS", *keys, *ids
 
     def entries(self, reply: Any, consumer: str) -> list[Entry]:
         found = []
-        for key, entries in reply.items() if isinstance(reply, dict) else reply or ():
+        streams = reply.items() if isinstance(reply, dict) else reply
+        for key, entries in streams or ():
             queue = key.decode().removeprefix(self._prefix)
             for entry_id, words, idle_ms, deliveries in entries:
                 claim = Claim(queue, entry_id.decode(), consumer)
@@ -197,46 +211,63 @@ class Streams:
             return self.entries(reply, self._consumer)
 
     def heartbeat(self, queue: str, consumer: str, timeout_s: float, *ids: str) -> bool:
-        """Return whether the consumer holds these entries."""
+        """Extend these claims, and return whether the consumer holds them all."""
         command = heartbeat_command(self._prefix + queue, consumer, timeout_s, *ids)
         return all(self._call(*command))
 
     def max_attempts(self, queue: str) -> int:
-        get = "XGROUP", "CONFIG", "GET", self._prefix + queue, GROUP, "max-attempts"
-        return int(_map(self._call(*get))[b"max-attempts"])
+        key = self._prefix + queue
+        reply = self._call("XGROUP", "CONFIG", "GET", key, GROUP, "max-attempts")
+        return int(_map(reply)[b"max-attempts"])
 
     def job(self, claim: Claim) -> dict[bytes, Any]:
-        get = "XJOB", "GET", self._prefix + claim.queue, GROUP, claim.entry_id
-        return _map(self._call(*get) or {})
+        key = self._prefix + claim.queue
+        return _map(self._call("XJOB", "GET", key, GROUP, claim.entry_id) or {})
 
     def set_attempts(self, claim: Claim, attempts: int) -> None:
         self._call(*self._claim_command(claim, 0), "RETRYCOUNT", attempts)
 
     def set_reason(self, claim: Claim, reason: bytes, *, attempts: int) -> None:
-        """Only a nack stores one, so the entry is nacked and claimed again."""
+        """Store a reason with a claimed entry.
+
+        Only a nack stores one, so the entry is nacked and claimed again.
+        """
         nack = *self.nack_command(claim, "SILENT", reason), "RETRYCOUNT", attempts
         again = *self._claim_command(claim, _NEVER_IDLE_MS), "FORCE"
         self._transaction([nack, again])
 
     def _claim_command(self, claim: Claim, min_idle_ms: int) -> Command:
-        start = "XCLAIM", self._prefix + claim.queue, GROUP, claim.consumer
-        return *start, min_idle_ms, claim.entry_id, "JUSTID"
+        key = self._prefix + claim.queue
+        return (
+            "XCLAIM",
+            key,
+            GROUP,
+            claim.consumer,
+            min_idle_ms,
+            claim.entry_id,
+            "JUSTID",
+        )
 
     def ack_commands(self, claim: Claim, failure: str | bytes = "") -> list[Command]:
-        """By ID alone: the work is done even if the claim was lost. A nack before it
-        counts a failure that Celery has dealt with, as by a retry."""
+        """Return the commands that acknowledge an entry.
+
+        They go by ID alone: the work is done even if the claim was lost. A nack before
+        the ack counts a failure that Celery has dealt with, as by a retry.
+        """
         ack = "XACK", self._prefix + claim.queue, GROUP, claim.entry_id
         if not failure:
             return [ack]
         return [(*self.nack_command(claim, "FAIL", failure), "RETRYCOUNT", 0), ack]
 
     def nack_command(self, claim: Claim, mode: str, reason: str | bytes) -> Command:
-        start = "XNACK", self._prefix + claim.queue, GROUP, mode
-        ids = "IDS", 1, claim.entry_id, "CONSUMER", claim.consumer
-        return *start, *ids, *(("REASON", reason) if reason else ())
+        command: Command = ("XNACK", self._prefix + claim.queue, GROUP, mode)
+        command += ("IDS", 1, claim.entry_id, "CONSUMER", claim.consumer)
+        if reason:
+            command += ("REASON", reason)
+        return command
 
     def send(self, queue: str, *commands: Command) -> None:
-        """Atomically. Does nothing if the queue does not exist."""
+        """Run the commands atomically. Does nothing if the queue does not exist."""
         if len(commands) == 1:
             self._ask(queue, *commands[0])
             return
@@ -269,14 +300,17 @@ class Streams:
         return int(_map(group)[b"lag"]) if group else 0
 
     def purge(self, queue: str) -> int:
-        key, count = self._prefix + queue, 0
+        key = self._prefix + queue
+        count = 0
         for state in ("SCHEDULED", "WAITING"):  # In the order that tasks move.
-            scan, cursor = ("XJOB", "SCAN", key, GROUP, state), b"0"
-            while page := self._ask(queue, *scan, cursor, "COUNT", _PAGE):
-                cursor, ids = page[0], [_map(job)[b"id"] for job in page[1]]
-                if ids:
-                    delete = "XDELEX", key, "DELREF", "IDS", len(ids)
-                    count += self._call(*delete, *ids).count(1)
+            cursor = b"0"
+            while page := self._ask(
+                queue, "XJOB", "SCAN", key, GROUP, state, cursor, "COUNT", _PAGE
+            ):
+                cursor, jobs = page
+                if ids := [_map(job)[b"id"] for job in jobs]:
+                    deleted = self._call("XDELEX", key, "DELREF", "IDS", len(ids), *ids)
+                    count += deleted.count(1)
                 if cursor == b"0":
                     break
         return count
@@ -287,8 +321,10 @@ class Streams:
 
 
 def consumer_name() -> str:
-    """A new one for each connection. Under its old name a worker would keep the claims
-    of a reply that it never got."""
+    """Return a new name, as each connection needs.
+
+    Under its old name a worker would keep the claims of a reply that it never got.
+    """
     return f"{socket.gethostname()[:64]}-{os.getpid()}-{os.urandom(4).hex()}"
 
 

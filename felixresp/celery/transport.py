@@ -64,7 +64,10 @@ class QoS(virtual.QoS):
             self.channel.nack_claim(delivery_tag, "FATAL", failure or _REJECTED)
 
     def restore_unacked(self) -> list[Any]:
-        """What cannot be given back now returns once the connection has closed."""
+        """Give back the messages that are not acknowledged.
+
+        What cannot be given back now returns once the connection has closed.
+        """
         self._flush()
         with suppress(*self.channel.connection_errors):
             for message in list(self._delivered.values()):
@@ -111,7 +114,8 @@ class Channel(redis.Channel):
         self._polled_at = self.delivered_at = 0.0
 
     def servers(self) -> list[dict[str, Any]]:
-        """Arguments for redis-py's pool: for this server, then for the other URLs."""
+        """Return arguments for redis-py's pool: for this server, then for the other
+        URLs."""
         here = self._connparams()
         is_tls = issubclass(here["connection_class"], SSLConnection)
         if "host" in here:
@@ -138,7 +142,10 @@ class Channel(redis.Channel):
     def queue_declare(
         self, queue: str | None = None, passive: bool = False, **kwargs: Any
     ) -> Any:
-        """Without its shard a queue's size is unknown."""
+        """Declare a queue, even if its shard is down.
+
+        Without its shard a queue's size is unknown.
+        """
         with nullcontext() if passive or not queue else unless_shard_down():
             return super().queue_declare(queue, passive, **kwargs)
         return virtual.base.queue_declare_ok_t(queue, None, 0)
@@ -173,7 +180,10 @@ class Channel(redis.Channel):
             time.sleep(_PUBLISH_PAUSE_S)
 
     def _new_queue(self, queue: str, auto_delete: bool = False, **kwargs: Any) -> None:
-        """Whether it needs a stream shows later: a fanout queue does not."""
+        """Note a queue and its expiry.
+
+        Whether it needs a stream shows later: a fanout queue does not.
+        """
         # With the arguments, kombu would run Lua, which needs a password.
         super()._new_queue(queue, auto_delete=auto_delete)
         expiry_ms = (kwargs.get("arguments") or {}).get("x-expires")
@@ -205,7 +215,11 @@ class Channel(redis.Channel):
             self._create(queue, is_task="task" in message["headers"])
 
     def _create(self, queue: str, *, is_task: bool) -> None:
-        """A reply must not leave a stream for good if its receiver is gone."""
+        """Create a missing queue, with an expiry if it is an undeclared one for
+        replies.
+
+        A reply must not leave a stream for good if its receiver is gone.
+        """
         if is_task or queue in self.streams.expiry_ms:
             self.streams.set_up(queue)
             return
@@ -243,15 +257,19 @@ class Channel(redis.Channel):
         self._postponed.retry()
         connection = self.client.connection
         if connection._sock is not self._poll_socket:
-            self._poll_socket, self._consumer = connection._sock, consumer_name()
+            self._poll_socket = connection._sock
+            self._consumer = consumer_name()
         if not (queues := list(filter(self._may_poll, queues))):
             return
         count = min(self.qos.can_consume_max_estimate() or 1, _POLL_COUNT_MAX)
         if "can_consume" in vars(self.qos):  # worker_disable_prefetch has replaced it.
             count = 1
-        block = "BLOCK", int((timeout or self.brpop_timeout or 1) * 1000)
-        command = self.streams.read_command(queues, self._consumer, count, *block)
-        self._in_poll, self._polled_at = connection, time.monotonic()
+        block_ms = int((timeout or self.brpop_timeout or 1) * 1000)
+        command = self.streams.read_command(
+            queues, self._consumer, count, "BLOCK", block_ms
+        )
+        self._in_poll = connection
+        self._polled_at = time.monotonic()
         # A health check could reconnect, under the old name and unseen by the poller.
         connection.send_command(*command, check_health=False)
         # Not earlier: a task may take the GIL first, and kombu drops an overdue read.
@@ -294,7 +312,10 @@ class Channel(redis.Channel):
             self.connection._deliver(message, claim.queue)
 
     def _message(self, entry: Entry) -> Message | None:
-        """An entry that is none becomes a dead letter, and stops no worker."""
+        """Return the entry's message.
+
+        An entry without one becomes a dead letter, and stops no worker.
+        """
         try:
             message = message_of(entry)
             self.Message(message, channel=self)
@@ -352,8 +373,11 @@ class Transport(redis.Transport):
     implements = redis.Transport.implements.extend(batch_publish=False)
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> Any:
-        """Nothing wakes a gevent worker whose slots are full when a task ends. So it
-        times out early, and the sooner the younger its tasks are."""
+        """Wait for messages, but briefly while all slots are full.
+
+        Nothing wakes a gevent worker whose slots are full when a task ends. So it times
+        out early, and the sooner the younger its tasks are.
+        """
         for channel in self.channels:
             if timeout and not channel.qos.can_consume():
                 age_s = time.monotonic() - channel.delivered_at
@@ -362,7 +386,10 @@ class Transport(redis.Transport):
 
 
 class TLSTransport(Transport):
-    """Unlike rediss://, it verifies the server unless it is told not to."""
+    """The transport of felixresps://.
+
+    Unlike rediss://, it verifies the server unless it is told not to.
+    """
 
     def __init__(self, client: Any, **kwargs: Any) -> None:
         given = client.ssl if isinstance(client.ssl, dict) else {}

@@ -61,7 +61,7 @@ class Job(Generic[R_co]):
         self.status = JobStatus.PENDING
         self.progress: Any = None  # The last value of ``set_progress()``.
         self._place = place  # The stream and XADD's reply, where they are known.
-        self._stream = place[0] if place else ""
+        self._stream, self._entry_id = place or ("", "")
         # An ID of another form, such as a cron job's, is unique only in its queue.
         self._in_any_queue = in_any_queue and bool(time_of(id_))
         self._search_at = math.inf  # See ``_look_elsewhere``.
@@ -76,7 +76,10 @@ class Job(Generic[R_co]):
 
     @property
     def return_value(self) -> R_co:
-        """Raises JobFailed, or ValueError if the job is not finished."""
+        """Return what the task has returned.
+
+        Raises JobFailed, or ValueError if the job is not finished.
+        """
         if self.status is JobStatus.FAILED:
             raise JobFailed(self._record["error"])
         if self.status is JobStatus.CANCELLED:
@@ -89,6 +92,7 @@ class Job(Generic[R_co]):
         return value
 
     def refresh(self) -> None:
+        """Read the job's status, progress and result from the server."""
         streams = self._streams()
         self._read(streams)
         if self._may_be_elsewhere and (stream := self._look_elsewhere(streams)):
@@ -99,8 +103,10 @@ class Job(Generic[R_co]):
         await in_thread(self.refresh)
 
     def result(self, timeout: float | None = None) -> R_co:
-        """Wait through all retries. Raises JobFailed, or TimeoutError after so many
-        seconds."""
+        """Wait through all retries, and return what the task has returned.
+
+        Raises JobFailed, or TimeoutError after so many seconds.
+        """
         pauses = self._pauses(timeout)
         self.refresh()
         while not self.is_finished:
@@ -225,7 +231,9 @@ class Job(Generic[R_co]):
             return own, Found()
         found = Search(self.task, self.id, own).everywhere()
         self._stream = found.stream
-        return [found.stream] if found.stream else own, found
+        if found.stream:
+            return [found.stream], found
+        return own, found
 
     def _rules_out(self, others: Found, own: list[str]) -> bool:
         """Tell whether a full scan finds the job in its own queue. That is only worth
@@ -236,7 +244,8 @@ class Job(Generic[R_co]):
         """Yield where the job may be, the cheapest to find first. When it comes due, it
         moves from the schedule to the end of its stream."""
         pool = self.task.app.server
-        yield from [self._place] if self._place else []
+        if self._place:
+            yield self._place
         for stream in streams:
             if entry_id := pool.call("HGET", steps_key(stream, self.id), "entry"):
                 yield stream, entry_id
@@ -254,7 +263,10 @@ class Job(Generic[R_co]):
         return all_streams(self.task.app.server, self.task.queue)
 
     def _pauses(self, timeout: float | None) -> Iterator[float]:
-        """Poll after a tenth of the time waited so far, but at least twice a second."""
+        """Return the seconds to sleep between polls for the result.
+
+        Each is a tenth of the time waited so far, and at most half a second.
+        """
         if not self.task.result_ttl:
             msg = f"{self.task.name} keeps no results: give it a result_ttl above 0"
             raise ValueError(msg)
@@ -287,13 +299,15 @@ class Job(Generic[R_co]):
             )
 
     def _tickets(self, streams: list[str]) -> Iterator[tuple[str, str]]:
+        """Yield the job's stream and ticket, if it is scheduled."""
         for start, end in self._ranges():
             yield from self._scheduled(streams, start, start if self._place else end)
 
     def _ranges(self) -> list[tuple[str, str]]:
-        """Of the IDs to search, first from the time at which the job was enqueued."""
+        """Return the ranges of entry IDs to search, first from the time of the
+        enqueue."""
         if self._place:
-            return [(self._place[1], "+")]
+            return [(self._entry_id, "+")]
         since = str(max(time_of(self.id) - CLOCK_SKEW_MS, 0))
         return [(since, "+"), ("-", since)]
 
@@ -309,13 +323,14 @@ class Job(Generic[R_co]):
 def _entries(pool: ConnectionPool, stream: str, start: str, end: str) -> Iterator[Any]:
     while page := pool.call("XRANGE", stream, start, end, "COUNT", _PAGE):
         yield from page
-        start = f"({page[-1][0]}"
+        last_id, _ = page[-1]
+        start = f"({last_id}"
 
 
 def scheduled_jobs(
     pool: ConnectionPool, stream: str, start: str = "-", end: str = "+"
 ) -> Iterator[dict[str, Any]]:
-    """Yield the ``id`` (a ticket), ``due`` and ``fields`` of each."""
+    """Yield the ``id`` (a ticket), ``due`` and ``fields`` of each scheduled job."""
     while page := pool.call("XSCHEDULE", "LIST", stream, start, end, "COUNT", _PAGE):
         for entry in map(fields_of, page):
             yield entry | {"fields": fields_of(entry["fields"])}

@@ -12,7 +12,7 @@ from felixresp.client.shards import FAIL_FAST
 
 
 def on_connect(connection: Any) -> None:
-    """For ``redis_connect_func``."""
+    """Set a new connection up and ask to fail fast, as its ``redis_connect_func``."""
     connection.on_connect()
     connection.send_command("PING", FAIL_FAST, check_health=False)
     with suppress(ResponseError):  # It counts even if the user lacks PING.
@@ -20,7 +20,10 @@ def on_connect(connection: Any) -> None:
 
 
 async def ask_to_fail_fast(connection: Any) -> None:
-    """No ``redis_connect_func``: with asyncio, that warns from Python 3.14 on."""
+    """Ask to fail fast on an asyncio connection.
+
+    This is no ``redis_connect_func``: with asyncio, that warns from Python 3.14 on.
+    """
     await connection.send_command("PING", FAIL_FAST, check_health=False)
     with suppress(ResponseError):
         await connection.read_response()

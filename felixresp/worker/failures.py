@@ -29,7 +29,7 @@ class Failure:
 
     @cached_property
     def reason(self) -> bytes:
-        """The exception's class and text, then its traceback."""
+        """Return the exception's class and text, then its traceback."""
         trace = ""
         if self.has_trace:
             with suppress(BaseException):  # The exception's own code runs here.
@@ -37,7 +37,8 @@ class Failure:
         return reason_of(self.summary, trace)
 
     def is_one_of(self, types: ExceptionTypes) -> bool:
-        """Whether the error matches. An exception group does if all its leaves do."""
+        """Tell whether the error matches. An exception group does if all its leaves
+        do."""
         return issubclass(type(self.error), types) or all(
             issubclass(type(cause), types) for cause in self._causes
         )
@@ -49,12 +50,14 @@ class Failure:
 
 
 def reason_of(summary: str, trace: str) -> bytes:
-    """Join both for XNACK. A trace that is too long loses its beginning."""
-    head, tail = _encode(summary)[:_SUMMARY_BYTES], _encode(trace.rstrip())
+    """Join a summary and a trace for XNACK. A long trace loses its beginning."""
+    head = _encode(summary)[:_SUMMARY_BYTES]
+    tail = _encode(trace.rstrip())
     room = _REASON_BYTES - len(head) - 1
     if len(tail) > room:
         tail = _GAP + tail[len(_GAP) - room :]
-    return (head + b"\n" + tail if tail else head).decode("utf-8", "ignore").encode()
+    reason = head + b"\n" + tail if tail else head
+    return reason.decode("utf-8", "ignore").encode()  # A cut may split a character.
 
 
 def _encode(text: str) -> bytes:
@@ -62,7 +65,10 @@ def _encode(text: str) -> bytes:
 
 
 def keep_logging() -> None:
-    """By default, ``dictConfig`` and ``fileConfig`` disable all loggers that exist."""
+    """Enable our loggers again.
+
+    By default, ``dictConfig`` and ``fileConfig`` disable all loggers that exist.
+    """
     _log.disabled = _tasks_log.disabled = False
 
 
@@ -75,7 +81,8 @@ def warn(message: str, *values: object, exc_info: Any = None) -> None:
 
 def _causes(error: BaseException) -> list[BaseException]:
     """Return the leaves of nested exception groups, or the exception itself."""
-    causes, stack = [], [error]
+    causes = []
+    stack = [error]
     while stack:
         error = stack.pop()
         if isinstance(error, BaseExceptionGroup):

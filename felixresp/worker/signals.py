@@ -22,20 +22,26 @@ _FORWARDED_S = 1.0
 
 
 class StopSignals:
-    """Under a wrapper that forwards signals, one stop arrives twice within moments."""
+    """Tells a second request to stop from a repeat of the first.
+
+    Under a wrapper that forwards signals, one stop arrives twice within moments.
+    """
 
     def __init__(self) -> None:
-        self._first: tuple[int, float] | None = None
+        self._first: int | None = None
+        self._first_at = 0.0
 
     def is_second(self, number: int) -> bool:
         now = time.monotonic()
-        first, since = self._first = self._first or (number, now)
-        return number != first or now - since > _FORWARDED_S
+        if self._first is None:
+            self._first_at = now
+            self._first = number
+        return number != self._first or now - self._first_at > _FORWARDED_S
 
 
 @contextmanager
 def on_stop_signal(stop: Callable[[], None]) -> Iterator[None]:
-    """The first signal calls ``stop``, and a second ends the process."""
+    """Call ``stop`` at the first signal, and end the process at a second."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -59,7 +65,7 @@ def on_stop_signal(stop: Callable[[], None]) -> Iterator[None]:
 
 @contextmanager
 def independent_children(worker: object) -> Iterator[None]:
-    """Processes forked inside the block get Python's default signal handling.
+    """Give processes forked inside the block Python's default signal handling.
 
     Otherwise a child ignores the SIGTERM that its pool sends, and passes it on to the
     parent through asyncio's wakeup descriptor.
