@@ -158,11 +158,11 @@ def _add_features(runs: Subparsers) -> None:
     celery.add_argument("--rounds", type=int, default=3)
     celery.add_argument("--jobs", type=int, default=1500, help="in the backlog")
     tasks = runs.add_parser("tasks", help="the task API beside Celery and others")
-    others = list(compare.PACKAGES)
+    others = list(compare.PEERS)
     tasks.add_argument("--only", choices=others, nargs="*", default=others)
     tasks.add_argument("--processes", type=int, default=2)
-    tasks.add_argument("--rounds", type=int, default=3)
-    tasks.add_argument("--jobs", type=int, default=3000, help="in the backlog")
+    tasks.add_argument("--rounds", type=int, default=4)
+    tasks.add_argument("--seconds", type=float, default=3, help="to time each backlog")
     tasks.add_argument("--singles", type=int, default=30, help="for the idle worker")
     tasks.add_argument("--venvs", type=Path, default=_VENVS, help="to install them in")
 
@@ -251,7 +251,7 @@ _RUNS: Mapping[str, Run] = {
     "frameworks": lambda o: jobs.measure(o.only, o.venvs, o.rounds, o.jobs),
     "celery": lambda o: brokers.measure(o.only, o.rounds, o.jobs),
     "tasks": lambda o: compare.measure(
-        o.only, o.venvs, compare.Size(o.processes, o.rounds, o.jobs, o.singles)
+        o.only, o.venvs, compare.Size(o.processes, o.rounds, o.seconds, o.singles)
     ),
     "joins": lambda o: joins.measure(o.sizes),
     "outbox": lambda o: outbox.measure(o.rows, o.singles),

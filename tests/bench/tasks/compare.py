@@ -1,8 +1,9 @@
 """felixresp's tasks beside Celery, RQ, Dramatiq and taskiq on Redis.
 
 Each runs its own worker command, with default settings but for the number of processes.
-A round fills the queue, starts the worker, and times the backlog. Then it enqueues
-single jobs for the idle worker.
+A turn fills the queue, starts the worker, and times the middle of the backlog. Then it
+times single jobs on the idle worker, and last the producer alone. In a round each
+framework has one turn.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 
@@ -24,23 +25,52 @@ from tests.bench.frameworks.jobs import FRAMEWORKS, python_with
 from tests.bench.harness.peers import circumstances
 from tests.bench.harness.rounds import FELIXRESP, peer_sides, ratio, running
 from tests.bench.tasks import coroutines
-from tests.support.server_process import environment
+from tests.support.server_process import ServerProcess, environment
+from tests.support.wire import Wire
+
+
+@dataclass(frozen=True, slots=True)
+class Framework:
+    worker: str  # What follows ``python -m``.
+    trial_jobs: int  # The backlog that finds its rate: a second or two of work.
+    packages: Sequence[str] = ()
+
 
 OURS = "felixresp"
-PACKAGES = {
-    "celery": FRAMEWORKS["celery"],
-    "rq": FRAMEWORKS["rq"],
-    "dramatiq": ("dramatiq==2.2.1", "redis==8.2.1"),
-    "taskiq": ("taskiq==0.13.0", "taskiq-redis==1.2.4"),
+PEERS = {
+    "taskiq": Framework(
+        "taskiq worker taskiq_app:broker --workers {processes}",
+        trial_jobs=4000,
+        packages=("taskiq==0.13.0", "taskiq-redis==1.2.4"),
+    ),
+    "dramatiq": Framework(
+        "dramatiq dramatiq_app --processes {processes}",
+        trial_jobs=4000,
+        packages=("dramatiq==2.2.1", "redis==8.2.1"),
+    ),
+    "celery": Framework(
+        "celery -A celery_app worker --concurrency {processes}",
+        trial_jobs=500,
+        packages=FRAMEWORKS["celery"],
+    ),
+    "rq": Framework(
+        "rq.cli worker-pool --url {url} --num-workers {processes}",
+        trial_jobs=100,
+        packages=FRAMEWORKS["rq"],
+    ),
 }
-_WORKERS = {
-    OURS: "felixresp worker felixresp_app:app --processes {processes}",
-    "celery": "celery -A celery_app worker --concurrency {processes}",
-    "rq": "rq.cli worker-pool --url {url} --num-workers {processes}",
-    "dramatiq": "dramatiq dramatiq_app --processes {processes}",
-    "taskiq": "taskiq worker taskiq_app:broker --workers {processes}",
+_ALL = PEERS | {
+    OURS: Framework(
+        "felixresp worker felixresp_app:app --processes {processes}", trial_jobs=6000
+    )
 }
-_SHARE = {"rq": 0.1}  # Of the jobs: RQ forks for each.
+_HIREDIS = "hiredis==3.5.0"  # felixresp always has it.
+# The part of a backlog that is timed. Before it processes start, after it some idle.
+_TIMED_FROM = 0.25
+_TIMED_TO = 0.95
+_JOBS_MIN = 20
+_ENQUEUES_AT_ONCE = 100
+_COROUTINE_JOBS_PER_S = 3000  # Of ``Size.seconds``.
 _HERE = Path(__file__).parent
 _STAMP_BYTES = 21
 _LIMIT_S = 120
@@ -50,60 +80,135 @@ _LIMIT_S = 120
 class Size:
     processes: int
     rounds: int
-    jobs: int
+    seconds: float  # That the timed part of each backlog should last.
     singles: int
 
 
 @dataclass(frozen=True, slots=True)
-class Round:
-    enqueued_per_s: float
+class Turn:
     jobs_per_s: float
+    timed_s: float
     start_ms: float  # The median, from the call of enqueue.
+    enqueued_per_s: float
 
 
-def measure(names: Sequence[str], venvs: Path, size: Size) -> Iterator[str]:
+def measure(peers: Sequence[str], venvs: Path, size: Size) -> Iterator[str]:
     pythons = {OURS: sys.executable}
-    pythons |= {n: python_with(venvs.resolve() / n, PACKAGES[n]) for n in names}
-    rounds = [
-        {name: _round(name, python, size) for name, python in pythons.items()}
-        for _ in range(size.rounds)
-    ]
+    for name in peers:
+        packages = [*PEERS[name].packages, _HIREDIS]
+        pythons[name] = python_with(venvs.resolve() / f"tasks-{name}", packages)
     yield f"{circumstances()}, {size.processes} processes, {size.rounds} rounds:"
     yield ""
-    yield "| framework | jobs/s | ratio | ms to start | ratio | enqueues/s | ratio |"
-    yield "|---|---|---|---|---|---|---|"
-    for name in pythons:
-        cells = [name]
-        for field in ("jobs_per_s", "start_ms", "enqueued_per_s"):
-            ours, its = ([getattr(r[n], field) for r in rounds] for n in (OURS, name))
-            is_time = field == "start_ms"
-            cells.append(f"{median(its):.{2 * is_time}f}")
-            cells.append(ratio(its, ours) if is_time else ratio(ours, its))
-        yield f"| {' | '.join(cells)} |"
+    yield from report(take_turns(pythons, size))
     yield ""
-    yield from coroutines.measure(size.rounds, size.jobs)
+    jobs = max(int(size.seconds * _COROUTINE_JOBS_PER_S), _JOBS_MIN)
+    yield from coroutines.measure(size.rounds, jobs)
 
 
-def _round(name: str, python: str, size: Size) -> Round:
+def take_turns(pythons: dict[str, str], size: Size) -> dict[str, list[Turn]]:
+    """Return each framework's turns. Its rates so far decide the size of its backlog,
+    so that the fast and the slow are timed for equally long."""
+    trial = replace(size, seconds=0, singles=1)
+    rates = {
+        name: [_turn(name, python, _ALL[name].trial_jobs, trial).jobs_per_s]
+        for name, python in pythons.items()
+    }
+    turns: dict[str, list[Turn]] = {name: [] for name in pythons}
+    order = list(pythons)
+    for _ in range(size.rounds):
+        for name in order:
+            jobs = median(rates[name]) * size.seconds / (_TIMED_TO - _TIMED_FROM)
+            turn = _turn(name, pythons[name], max(round(jobs), _JOBS_MIN), size)
+            turns[name].append(turn)
+            rates[name].append(turn.jobs_per_s)
+        order.reverse()  # A machine that slows down then favours nobody.
+    return turns
+
+
+def report(turns: dict[str, list[Turn]]) -> Iterator[str]:
+    """Yield the table, and a line that names the fastest peer."""
+    rates = {name: [turn.jobs_per_s for turn in turns[name]] for name in turns}
+    starts = {name: [turn.start_ms for turn in turns[name]] for name in turns}
+    enqueues = {name: [turn.enqueued_per_s for turn in turns[name]] for name in turns}
+    yield (
+        "| framework | jobs/s | ratio | s timed | ms to start | ratio"
+        " | enqueues/s | ratio |"
+    )
+    yield "|---|---|---|---|---|---|---|---|"
+    for name, own in turns.items():
+        cells = [
+            name,
+            f"{median(rates[name]):.0f}",
+            ratio(rates[OURS], rates[name]),
+            f"{median(turn.timed_s for turn in own):.1f}",
+            f"{median(starts[name]):.2f}",
+            ratio(starts[name], starts[OURS]),
+            f"{median(enqueues[name]):.0f}",
+            ratio(enqueues[OURS], enqueues[name]),
+        ]
+        yield f"| {' | '.join(cells)} |"
+    if peers := [name for name in turns if name != OURS]:
+        fastest = max(peers, key=lambda name: median(rates[name]))
+        yield ""
+        yield (
+            f"The fastest peer is {fastest}, with {median(rates[fastest]):.0f} jobs/s;"
+            f" felixresp runs {ratio(rates[OURS], rates[fastest])} times as many."
+        )
+
+
+def _turn(name: str, python: str, jobs: int, size: Size) -> Turn:
     side = FELIXRESP if name == OURS else peer_sides()[0]
-    jobs = max(int(size.jobs * _SHARE.get(name, 1)), 10)
     with running([side]) as (server,), tempfile.NamedTemporaryFile() as file:
         starts = Path(file.name)
         variables = {"BENCH_URL": server.url, "BENCH_STARTS": file.name}
-        command = _WORKERS[name].format(processes=size.processes, url=server.url)
+        worker = _ALL[name].worker.format(processes=size.processes, url=server.url)
         with program([python, f"{name}_app.py"], variables, talks=True) as producer:
-            began_ns = enqueue(producer, jobs)
-            enqueued_per_s = jobs / (time.monotonic_ns() - began_ns) * 1e9
-            with program([python, "-m", *command.split()], variables):
-                # While the first third runs, the other processes start.
-                stamps = sorted(stamps_of(starts, jobs))[jobs // 3 :]
-                waits = []
-                for count in range(jobs + 1, jobs + size.singles + 1):
-                    time.sleep(random.uniform(0.01, 0.03))
-                    began_ns = enqueue(producer, 1)
-                    waits.append(stamps_of(starts, count)[-1] - began_ns)
-    jobs_per_s = (len(stamps) - 1) / (stamps[-1] - stamps[0]) * 1e9
-    return Round(enqueued_per_s, jobs_per_s, median(waits) / 1e6)
+            if name == OURS:
+                enqueue(producer, jobs, way="batch")
+            else:
+                _fill_redis(server, producer, jobs)
+            os.sync()
+            with program([python, "-m", *worker.split()], variables):
+                stamps = sorted(stamps_of(starts, jobs))
+                start_ms = _start_ms(producer, starts, jobs, size.singles)
+            enqueued_per_s = _enqueue_rate(producer, size.seconds / 3)
+    timed = stamps[int(jobs * _TIMED_FROM) : int(jobs * _TIMED_TO)]
+    timed_s = (timed[-1] - timed[0]) / 1e9
+    return Turn((len(timed) - 1) / timed_s, timed_s, start_ms, enqueued_per_s)
+
+
+def _fill_redis(
+    server: ServerProcess, producer: subprocess.Popen[str], jobs: int
+) -> None:
+    """Enqueue a backlog without an fsync for each job. This is not timed."""
+    with Wire(server.port) as wire:
+        wire.call("CONFIG", "SET", "appendfsync", "no")
+        enqueue(producer, jobs)
+        wire.call("CONFIG", "SET", "appendfsync", "always")
+        assert b"always" in wire.call("CONFIG", "GET", "appendfsync")
+
+
+def _start_ms(
+    producer: subprocess.Popen[str], starts: Path, started: int, singles: int
+) -> float:
+    """Return the median time from an enqueue to its job's start."""
+    began = []
+    for count in range(started + 1, started + singles + 1):
+        time.sleep(random.uniform(0.01, 0.03))
+        began.append(enqueue(producer, 1))
+        _wait_for_starts(starts, count)
+    stamps = stamps_of(starts, started + singles)[started:]
+    return median(at - since for at, since in zip(stamps, began, strict=True)) / 1e6
+
+
+def _enqueue_rate(producer: subprocess.Popen[str], seconds: float) -> float:
+    """Return the enqueues a second of a producer that waits for each."""
+    began_ns = enqueue(producer, _ENQUEUES_AT_ONCE)
+    count = _ENQUEUES_AT_ONCE
+    while (took_s := (time.monotonic_ns() - began_ns) / 1e9) < seconds:
+        enqueue(producer, _ENQUEUES_AT_ONCE)
+        count += _ENQUEUES_AT_ONCE
+    return count / took_s
 
 
 @contextmanager
@@ -128,16 +233,22 @@ def program(
             os.killpg(process.pid, signal.SIGKILL)
 
 
-def enqueue(producer: subprocess.Popen[str], count: int) -> int:
-    print(count, file=producer.stdin, flush=True)
+def enqueue(producer: subprocess.Popen[str], count: int, way: str = "each") -> int:
+    """Enqueue so many jobs, and return when that began. See ``probe.produce``."""
+    print(way, count, file=producer.stdin, flush=True)
     return int(producer.stdout.readline())
 
 
 def stamps_of(starts: Path, count: int) -> list[int]:
-    """When each job started. Waits until that many have."""
+    """Return when each job started, once that many have."""
+    _wait_for_starts(starts, count)
+    return [int(line) for line in starts.read_text().split()]
+
+
+def _wait_for_starts(starts: Path, count: int) -> None:
     deadline = time.monotonic() + _LIMIT_S
     while True:
         time.sleep(0.01)
         if starts.stat().st_size >= count * _STAMP_BYTES:
-            return [int(line) for line in starts.read_text().split()]
+            return
         assert time.monotonic() < deadline, "a job did not run"

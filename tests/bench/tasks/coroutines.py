@@ -37,7 +37,12 @@ async def _rounds(url: str, rounds: int, jobs: int) -> list[list[tuple[float, fl
         )
         for side in sides:  # Connects, and creates the streams.
             await _rates(side, COROUTINES)
-        found = [[await _rates(side, jobs) for side in sides] for _ in range(rounds)]
+        found = []
+        order = list(sides)
+        for _ in range(rounds):
+            rates = {side: await _rates(side, jobs) for side in order}
+            found.append([rates[side] for side in sides])
+            order.reverse()
     app.close()
     return found
 

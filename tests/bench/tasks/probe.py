@@ -13,10 +13,14 @@ def job() -> None:
     os.write(_starts, b"%020d\n" % time.monotonic_ns())
 
 
-def produce(enqueue) -> None:
-    """For each number on standard input: enqueue so many, and print when that began."""
-    for count in map(int, sys.stdin):
+def produce(enqueue, enqueue_batch=None) -> None:
+    """Enqueue N jobs for a line "each N" or "batch N" on standard input, and print when
+    that began."""
+    for way, count in map(str.split, sys.stdin):
         began = time.monotonic_ns()
-        for _ in range(count):
-            enqueue()
+        if way == "batch":
+            enqueue_batch(int(count))
+        else:
+            for _ in range(int(count)):
+                enqueue()
         print(began, flush=True)
