@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import NamedTuple
 
 from felixresp.client.cancelling import UNFINISHED, Place
 from felixresp.client.round_trips import RoundTrips, fields_of
-from felixresp.client.step_format import children, open_joins, steps_key
+from felixresp.client.step_format import child_places, open_joins, steps_key
 from felixresp.job_format import GROUP, job_id_of
 
 _BATCH = 1000
+
+
+class _Job(NamedTuple):
+    job_id: str
+    state: str
 
 
 def is_any_unfinished(places: list[Place]) -> RoundTrips[bool]:
@@ -30,34 +35,35 @@ def is_any_unfinished(places: list[Place]) -> RoundTrips[bool]:
     return False
 
 
-def _has_unfinished(jobs: dict[Place, dict[str, Any]]) -> bool:
-    return any(job["state"] in UNFINISHED for job in jobs.values())
+def _has_unfinished(jobs: dict[Place, _Job]) -> bool:
+    return any(job.state in UNFINISHED for job in jobs.values())
 
 
-def _read(places: list[Place]) -> RoundTrips[dict[Place, dict[str, Any]]]:
+def _read(places: list[Place]) -> RoundTrips[dict[Place, _Job]]:
     """Return the state and job ID of those that exist."""
     jobs = {}
-    for at in range(0, len(places), _BATCH):
-        batch = places[at : at + _BATCH]
+    for start in range(0, len(places), _BATCH):
+        batch = places[start : start + _BATCH]
         rows = yield [("XJOB", "GET", stream, GROUP, id_) for stream, id_ in batch]
         for place, row in zip(batch, map(fields_of, rows), strict=True):
             if row:
-                job_id = job_id_of(place[1], fields_of(row["fields"]))
-                jobs[place] = {"state": row["state"], "id": job_id}
+                _, entry_id = place
+                job_id = job_id_of(entry_id, fields_of(row["fields"]))
+                jobs[place] = _Job(job_id, row["state"])
     return jobs
 
 
-def _awaited_children(jobs: dict[Place, dict[str, Any]]) -> RoundTrips[list[Place]]:
+def _awaited_children(jobs: dict[Place, _Job]) -> RoundTrips[list[Place]]:
     """Return the children of the joins that these jobs have not ended."""
-    keys = [steps_key(stream, job["id"]) for (stream, _), job in jobs.items()]
-    below: list[Place] = []
-    for at in range(0, len(keys), _BATCH):
-        batch = keys[at : at + _BATCH]
+    keys = [steps_key(stream, job.job_id) for (stream, _), job in jobs.items()]
+    children: list[Place] = []
+    for start in range(0, len(keys), _BATCH):
+        batch = keys[start : start + _BATCH]
         replies = yield [("HKEYS", key) for key in batch]
         for key, names in zip(batch, replies, strict=True):
             # With empty values, a join that has raised counts as ended.
             present = dict.fromkeys(names if isinstance(names, list) else (), "")
             for step in open_joins(present):
                 (stored,) = yield [("HGETALL", key)]
-                below += (child[1:] for child in children(fields_of(stored), step))
-    return below
+                children += child_places(fields_of(stored), step)
+    return children

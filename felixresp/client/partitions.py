@@ -37,7 +37,7 @@ def queue_of(stream: str) -> str:
 
 @cache
 def _tags(partitions: int) -> list[int]:
-    """The lowest number that hashes into each of that many equal ranges of slots."""
+    """Find the lowest number that hashes into each partition's range of slots."""
     tags: dict[int, int] = {}
     numbers = count()
     while len(tags) < partitions:

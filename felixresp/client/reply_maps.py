@@ -25,7 +25,8 @@ def read_map(kind: type[_Data], reply: Any) -> _Data:
 
 
 def _read_map(kind: type[_Data], reply: Any) -> _Data:
-    by_name, values = named(reply), {}
+    by_name = named(reply)
+    values = {}
     for field, type_ in _types(kind).items():
         value = by_name.get(field.replace("_", "-"))
         if value is not None:
@@ -44,7 +45,8 @@ _types: Callable[[Any], Mapping[str, Any]] = cache(get_type_hints)
 
 
 def _read(type_: Any, value: Any) -> Any:
-    origin, inner = get_origin(type_), get_args(type_)
+    origin = get_origin(type_)
+    inner = get_args(type_)
     if origin is UnionType:  # X | None: the caller has already skipped None.
         return _read(inner[0], value)
     if origin is Sequence:

@@ -13,20 +13,20 @@ RoundTrips = Generator[list[Command], list[Any], T]
 
 
 def ask(*commands: Command) -> RoundTrips[list[Any]]:
-    """Raises the first error."""
+    """Send the commands and return their replies. Raises the first error."""
     replies = yield list(commands)
     raise_first_error(replies, ignored=("BUSYGROUP",))
     return replies
 
 
 def in_transaction(*commands: Command) -> RoundTrips[list[Any]]:
-    """Return the replies within that of EXEC. Raises the first error."""
+    """Run the commands in MULTI and return their replies. Raises the first error."""
     replies: list[Any] = (yield from ask(("MULTI",), *commands, ("EXEC",)))[-1]
     return replies
 
 
 def raise_first_error(replies: Sequence[Any], *, ignored: tuple[str, ...] = ()) -> None:
-    """Look into the reply of EXEC too."""
+    """Raise the first error among the replies, also within the reply of EXEC."""
     for reply in replies:
         for part in reply if isinstance(reply, list) else [reply]:
             if isinstance(part, Exception) and not str(part).startswith(ignored):
@@ -34,13 +34,16 @@ def raise_first_error(replies: Sequence[Any], *, ignored: tuple[str, ...] = ()) 
 
 
 def fields_of(reply: Any) -> dict[str, Any]:
-    """A flat list of names and values as a dict, which is empty for an error reply.
-    As on the server, the first of equal names counts."""
+    """Convert a flat list of names and values to a dict.
+
+    That is empty for an error reply. As on the server, the first of equal names counts.
+    """
     words = reply if isinstance(reply, list) else []
     return dict(zip(words[-2::-2], words[::-2], strict=True))
 
 
 def run_trips(trips: RoundTrips[T], send: Callable[[list[Command]], list[Any]]) -> T:
+    """Send each pipeline that the generator yields, and return its result."""
     try:
         commands = next(trips)
         while True:

@@ -30,7 +30,7 @@ class ShardDown(FatalError):
 
 @dataclass(frozen=True, slots=True)
 class Shard:
-    """In the databases 1 to 15 one shard has all slots."""
+    """A shard and its range of slots. In the databases 1 to 15 one has all slots."""
 
     id: int = 0
     up: bool = True
@@ -50,18 +50,20 @@ def ask_down_shards() -> RoundTrips[list[Shard]]:
 
 
 def is_shard_down(error: BaseException) -> bool:
-    """Whether this is a router's last reply on a connection that fails fast."""
+    """Tell whether this is a router's last reply on a connection that fails fast."""
     return _SHARD_DOWN.fullmatch(str(error)) is not None
 
 
 def lies_in(shards: Sequence[Shard], key: str | bytes) -> bool:
+    """Tell whether the key's slot belongs to one of these shards."""
     data = key.encode("utf-8", "surrogateescape") if isinstance(key, str) else key
-    tag, brace, _ = data.partition(b"{")[2].partition(b"}")
+    _, _, after_brace = data.partition(b"{")
+    tag, brace, _ = after_brace.partition(b"}")
     slot = crc_hqx(tag if tag and brace else data, 0) % SLOTS
     return any(shard.first_slot <= slot <= shard.last_slot for shard in shards)
 
 
 def down_text(shards: Sequence[Shard]) -> str:
-    """Such as ``shard 1 is down``."""
+    """Say which shards are down, as in ``shard 1 is down``."""
     ids = ", ".join(str(shard.id) for shard in shards)
     return f"shard {ids} is down" if len(shards) == 1 else f"shards {ids} are down"

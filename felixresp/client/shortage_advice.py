@@ -40,21 +40,26 @@ class Advice:
 
 def advise(shortages: Sequence[Shortage], url: ServerUrl) -> list[Advice]:
     """Return one piece of advice for each cause, with the fullest shard's figures."""
-    by_cause = ([one for one in shortages if one.cause == cause] for cause in _TITLES)
+    by_cause = (
+        [shortage for shortage in shortages if shortage.cause == cause]
+        for cause in _TITLES
+    )
     return [_advice(alike, url) for alike in by_cause if alike]
 
 
 def _advice(alike: Sequence[Shortage], url: ServerUrl) -> Advice:
-    worst = max(alike, key=lambda one: one.used)
+    worst = max(alike, key=lambda shortage: shortage.used)
     title = _TITLES[worst.cause]
     if worst.shard is not None:
         title += f" in shard {worst.shard}"
     if len(alike) > 1:
         title += f" and {len(alike) - 1} more"
     if worst.cause == "maxmemory":
-        text, remedies = f"{_usage(worst)} {_REFUSED}", list(_remedies(worst))
+        text = f"{_usage(worst)} {_REFUSED}"
+        remedies = list(_remedies(worst))
     else:
-        text, remedies = f"{_REFUSED} {_NEXT_STEPS[worst.cause]}", [_LARGEST_KEYS]
+        text = f"{_REFUSED} {_NEXT_STEPS[worst.cause]}"
+        remedies = [_LARGEST_KEYS]
     program = shlex.join(url.redis_cli(as_same_user=worst.may_configure))
     return Advice(title, text, [(why, f"{program} {args}") for why, args in remedies])
 
@@ -72,7 +77,8 @@ def _usage(full: Shortage) -> str:
 
 
 def _remedies(full: Shortage) -> Iterator[tuple[str, str]]:
-    results, lists = full.used_by.get("results", 0), full.used_by.get("lists", 0)
+    results = full.used_by.get("results", 0)
+    lists = full.used_by.get("lists", 0)
     if results * 20 >= full.maxmemory and not full.expire_results:
         yield "Let results expire early", "CONFIG SET maxmemory-expire-results yes"
     more = f"CONFIG SET maxmemory {math.ceil(full.used * 1.5 / _MIB)}mb"

@@ -31,7 +31,10 @@ def signal_fields(name: str) -> list[str]:
 
 
 def keep(key: str, keep_ms: int = KEEP_MS) -> list[Command]:
-    """Never for less than before: the job may be in a long sleep."""
+    """Return the commands that keep a key for at least this long.
+
+    They never shorten its life: the job may be in a long sleep.
+    """
     return [("PEXPIRE", key, keep_ms, condition) for condition in ("NX", "GT")]
 
 
@@ -57,45 +60,83 @@ class Parent(NamedTuple):
     return_exceptions: bool = False  # The child's failure raises no ChildFailed.
 
     def text(self) -> str:
-        length = 8 if self.return_exceptions else 7 if self.keys else 6
-        return json.dumps(self[:length], separators=(",", ":"))
+        """Encode the field as a JSON array, without the defaults at its end."""
+        words: list[object] = [
+            self.stream,
+            self.job_id,
+            self.entry_id,
+            self.step,
+            self.position,
+            self.size,
+        ]
+        if self.keys or self.return_exceptions:
+            words.append(self.keys)
+        if self.return_exceptions:
+            words.append(self.return_exceptions)
+        return json.dumps(words, separators=(",", ":"))
 
     @classmethod
     def read(cls, text: str) -> Parent | None:
-        """None for other text: a producer may have its own use for the field."""
+        """Parse the field, or return None if it has another format.
+
+        A producer may have its own use for the field.
+        """
         try:
-            words = json.loads(text)
-            keys = tuple((queue, key) for queue, key in (words[6:] or [[]])[0])
-            "".join(words[:4]).encode(errors="surrogateescape")  # They will be sent.
-        except (ValueError, TypeError, KeyError, RecursionError):
+            stream, job_id, entry_id, step, position, size, *optional = json.loads(text)
+            held_keys = optional.pop(0) if optional else []
+            keys = tuple((queue, key) for queue, key in held_keys)
+            # These must be strings that can be sent.
+            "".join([stream, job_id, entry_id, step]).encode(errors="surrogateescape")
+        except (ValueError, TypeError, RecursionError):
             return None
-        is_ours = list(map(type, words[:6])) == [str, str, str, str, int, int]
-        return cls._make([*words[:6], keys, words[7:8] == [True]]) if is_ours else None
+        if type(position) is not int or type(size) is not int:
+            return None
+        return_exceptions = optional[:1] == [True]
+        return cls(
+            stream, job_id, entry_id, step, position, size, keys, return_exceptions
+        )
 
 
 def has_succeeded(record: str | None) -> bool:
-    """Tell from a step's field ``step:NAME``, which may be missing."""
+    """Tell whether a field ``step:NAME``, which may be missing, holds a success."""
     return record is not None and not is_error(record)
 
 
 def joins(fields: Mapping[str, str]) -> set[str]:
-    """The names of the joins that have children."""
-    return {one[5:].rpartition(":")[0] for one in fields if one.startswith("sent:")}
+    """Return the names of the joins that have children."""
+    return {
+        field.removeprefix("sent:").rpartition(":")[0]
+        for field in fields
+        if field.startswith("sent:")
+    }
 
 
 def open_joins(fields: Mapping[str, str]) -> set[str]:
-    """The joins that keep a hash of outcomes: they wait, or have raised ChildFailed."""
+    """Return the joins that keep a hash of outcomes.
+
+    They wait, or have raised ChildFailed.
+    """
     return {
         name for name in joins(fields) if not has_succeeded(fields.get(f"step:{name}"))
     }
 
 
-def children(fields: Mapping[str, str], step: str) -> Iterator[tuple[int, str, str]]:
-    """The position, stream and entry ID of each. One that a full queue has refused is
-    null in its batch."""
-    at = 0
-    while text := fields.get(f"sent:{step}:{at}"):
-        for position, place in enumerate(json.loads(text), at):
+def children(
+    fields: Mapping[str, str], step: str
+) -> Iterator[tuple[int, tuple[str, str]]]:
+    """Yield each child's position in the join, and its stream and entry ID.
+
+    One that a full queue has refused is null in its batch, and is left out.
+    """
+    start = 0
+    while text := fields.get(f"sent:{step}:{start}"):
+        for position, place in enumerate(json.loads(text), start):
             if place:
-                yield position, place[0], place[1]
-        at += SENT_BATCH
+                stream, entry_id, *_ = place
+                yield position, (stream, entry_id)
+        start += SENT_BATCH
+
+
+def child_places(fields: Mapping[str, str], step: str) -> Iterator[tuple[str, str]]:
+    """Yield the stream and entry ID of each child of a join."""
+    return (place for _, place in children(fields, step))

@@ -174,7 +174,7 @@ def _split(url: str) -> SplitResult:
         raise BadUrl(msg)
     pairs = (pair.partition("=") for pair in parts.query.split("&"))
     query_parts = [
-        key if key.startswith(_MAY_HAVE_AT) else key + v for key, _, v in pairs
+        key if key.startswith(_MAY_HAVE_AT) else key + value for key, _, value in pairs
     ]
     if parts.scheme == "unix":
         is_misplaced = _PASSWORD_IN_PATH.search(parts.path) is not None
@@ -216,13 +216,15 @@ def _set_tls_option(
         case "ssl_ca_data":
             context.load_verify_locations(cadata=value)
         case "ssl_certfile":
-            key, password = options.get("ssl_keyfile"), options.get("ssl_password", "")
+            key = options.get("ssl_keyfile")
+            password = options.get("ssl_password", "")
             context.load_cert_chain(value, key, password)
         case "ssl_check_hostname" if value.lower() in _FALSE:
             context.check_hostname = False
         case "ssl_cert_reqs":
             mode = _VERIFY.get(value.lower().removeprefix("cert_"), ssl.CERT_REQUIRED)
-            context.check_hostname &= mode != ssl.CERT_NONE
+            if mode == ssl.CERT_NONE:
+                context.check_hostname = False
             context.verify_mode = mode
         case "ssl_min_version":
             context.minimum_version = ssl.TLSVersion(int(value))

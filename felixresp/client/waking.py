@@ -37,63 +37,90 @@ class Report(NamedTuple):
     record: str
 
 
+class _Join(NamedTuple):
+    """A step of a parent that waits for children."""
+
+    stream: str
+    job_id: str
+    step: str
+    size: int
+
+    @property
+    def parent_key(self) -> str:
+        return steps_key(self.stream, self.job_id)
+
+    @property
+    def outcomes_key(self) -> str:
+        return join_key(self.stream, self.job_id, self.step)
+
+
 def send_reports(reports: Sequence[Report]) -> RoundTrips[None]:
-    """Their parents are in one stream."""
+    """Store the children's outcomes, and wake each parent whose join is complete.
+
+    All the parents must be in one stream.
+    """
     stream = reports[0].parent.stream
-    joins: dict[tuple[str, str, int], list[str | int]] = {}  # With their successes.
-    commands: list[Command] = []
+    joins: dict[_Join, list[str | int]] = {}  # With their successes.
+    writes: list[Command] = []
     for parent, record in reports:
-        successes = joins.setdefault((parent.job_id, parent.step, parent.size), [])
+        join = _Join(stream, parent.job_id, parent.step, parent.size)
+        successes = joins.setdefault(join, [])
         if is_error(record):  # It must not replace the success of another run.
-            key = join_key(stream, parent.job_id, parent.step)
-            commands.append(("HSETNX", key, parent.position, record))
+            writes.append(("HSETNX", join.outcomes_key, parent.position, record))
         else:
             successes += parent.position, record
     reads: list[Command] = []
-    for (job_id, step, _), successes in joins.items():
-        key = join_key(stream, job_id, step)
-        commands += [("HSET", key, *successes)] if successes else []
-        commands.append(("PEXPIRE", key, KEEP_MS))
-        state = "HMGET", steps_key(stream, job_id), "entry", f"step:{step}"
-        reads += ("HLEN", key), state
-    replies = iter((yield from in_transaction(*commands, *reads))[len(commands) :])
-    for job_id, step, size in joins:
-        ended, (entry_id, stored) = next(replies), next(replies)
+    for join, successes in joins.items():
+        key = join.outcomes_key
+        if successes:
+            writes.append(("HSET", key, *successes))
+        writes.append(("PEXPIRE", key, KEEP_MS))
+        reads.append(("HLEN", key))
+        reads.append(("HMGET", join.parent_key, "entry", f"step:{join.step}"))
+    replies = yield from in_transaction(*writes, *reads)
+    read_replies = iter(replies[len(writes) :])
+    for join in joins:
+        ended = next(read_replies)
+        entry_id, stored = next(read_replies)
         if not entry_id or has_succeeded(stored):
-            yield from ask(("DEL", join_key(stream, job_id, step)))
-        elif stored is None and ended >= size:  # Not after a handled ChildFailed.
-            yield from _wake_parent(stream, job_id, step, size, entry_id)
+            yield from ask(("DEL", join.outcomes_key))
+        elif stored is None and ended >= join.size:  # Not after a handled ChildFailed.
+            yield from _wake_parent(join, entry_id)
 
 
-def _wake_parent(
-    stream: str, job_id: str, step: str, size: int, entry_id: str
-) -> RoundTrips[None]:
-    key = steps_key(stream, job_id)
+def _wake_parent(join: _Join, entry_id: str) -> RoundTrips[None]:
+    key = join.parent_key
     *_, ended, has_failed, is_unfinished = yield from in_transaction(
         ("HINCRBY", key, "wakes", 1),
         *keep(key),
-        ("HLEN", join_key(stream, job_id, step)),
-        ("HEXISTS", key, f"failed:{step}"),
+        ("HLEN", join.outcomes_key),
+        ("HEXISTS", key, f"failed:{join.step}"),
         ("HEXISTS", key, "entry"),
     )
     if not is_unfinished:  # The counter has made a new hash.
         yield from ask(("HDEL", key, "wakes"))
-    elif ended >= size:  # Or else the parent has come first.
-        command = ("XDLQ", "REDRIVE") if has_failed else ("XJOB", "RUN")
-        yield from _wake((*command, stream, GROUP, entry_id))
+    elif ended >= join.size:  # Or else the parent has come first.
+        if has_failed:
+            yield from _wake(("XDLQ", "REDRIVE", join.stream, GROUP, entry_id))
+        else:
+            yield from _wake(("XJOB", "RUN", join.stream, GROUP, entry_id))
 
 
 def wake_parents(parents: Iterable[Parent]) -> RoundTrips[None]:
     """Make the parents of cancelled jobs look at their children now, as far as the user
     may: they look within an hour anyway. A producer may not send a report."""
-    joins = [(p.stream, steps_key(p.stream, p.job_id), p.step) for p in parents]
-    entries = yield [("HGET", key, "entry") for _, key, _ in joins]
-    ends = yield [("HEXISTS", key, f"step:{step}") for _, key, step in joins]
+    joins = [
+        _Join(parent.stream, parent.job_id, parent.step, parent.size)
+        for parent in parents
+    ]
+    entries = yield [("HGET", join.parent_key, "entry") for join in joins]
+    ends = yield [("HEXISTS", join.parent_key, f"step:{join.step}") for join in joins]
     commands: list[Command] = []
-    for (stream, key, _), entry_id, has_ended in zip(joins, entries, ends, strict=True):
+    for join, entry_id, has_ended in zip(joins, entries, ends, strict=True):
         if isinstance(entry_id, str) and not has_ended:
-            commands += ("HINCRBY", key, "wakes", 1), *keep(key)
-            commands.append(("XJOB", "RUN", stream, GROUP, entry_id))
+            commands.append(("HINCRBY", join.parent_key, "wakes", 1))
+            commands += keep(join.parent_key)
+            commands.append(("XJOB", "RUN", join.stream, GROUP, entry_id))
     yield commands
 
 
@@ -124,14 +151,7 @@ def _add_signal(
     fields = signal_fields(name)
     tried = fields[:1]
     for _ in fields:  # Another sender may take the free field first.
-        (
-            *_,
-            stored,
-            entry_id,
-            is_awaited,
-            has_begun,
-            has_ended,
-        ) = yield from in_transaction(
+        replies = yield from in_transaction(
             *(("HSETNX", key, field, text) for field in tried),
             ("HINCRBY", key, "wakes", 1),
             *keep(key, keep_ms),
@@ -141,6 +161,7 @@ def _add_signal(
             ("HEXISTS", key, f"began:{name}"),
             ("HEXISTS", key, f"step:{name}"),
         )
+        *_, stored, entry_id, is_awaited, has_begun, has_ended = replies
         if entry_id and (is_awaited or (has_begun and not has_ended)):
             yield from _wake(("XJOB", "RUN", stream, GROUP, entry_id))
         if stored == text:

@@ -12,7 +12,7 @@ from enum import Enum
 from pathlib import Path
 from traceback import format_tb
 from types import MemberDescriptorType
-from typing import Any, NoReturn, cast
+from typing import Any, NamedTuple, NoReturn, cast
 from uuid import UUID
 
 from pydantic_core import PydanticCustomError, ValidationError
@@ -26,16 +26,25 @@ _TEXT_MAX = 64 * 1024  # Characters of the message, and of all attributes togeth
 _TRACE_MAX = 2000
 _DEPTH_MAX = 10
 _COLLECTIONS = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
-# By name: the type, how to write a value, and how to read it.
-_SCALARS: dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]] = {
-    "bytes": (bytes, bytes.hex, bytes.fromhex),
-    "decimal": (Decimal, str, Decimal),
-    "uuid": (UUID, str, UUID),
-    "path": (type(Path()), str, Path),
-    "datetime": (datetime, str, datetime.fromisoformat),
-    "date": (date, str, date.fromisoformat),
-    "time": (time, str, time.fromisoformat),
-    "timedelta": (timedelta, timedelta.total_seconds, lambda s: timedelta(seconds=s)),
+
+
+class _Scalar(NamedTuple):
+    kind: type
+    write: Callable[[Any], Any]
+    read: Callable[[Any], Any]
+
+
+_SCALARS = {
+    "bytes": _Scalar(bytes, bytes.hex, bytes.fromhex),
+    "decimal": _Scalar(Decimal, str, Decimal),
+    "uuid": _Scalar(UUID, str, UUID),
+    "path": _Scalar(type(Path()), str, Path),
+    "datetime": _Scalar(datetime, str, datetime.fromisoformat),
+    "date": _Scalar(date, str, date.fromisoformat),
+    "time": _Scalar(time, str, time.fromisoformat),
+    "timedelta": _Scalar(
+        timedelta, timedelta.total_seconds, lambda seconds: timedelta(seconds=seconds)
+    ),
 }
 
 
@@ -65,7 +74,9 @@ def exception_of(step: str, record: Mapping[str, Any]) -> Exception:
 
 
 def _write_exception(error: Exception, depth: int) -> dict[str, Any]:
-    kept, lost, room = {}, list(getattr(type(error), STAND_IN, ())), _TEXT_MAX
+    kept = {}
+    lost = list(getattr(type(error), STAND_IN, ()))
+    room = _TEXT_MAX
     for name, value in _attributes(error):
         with suppress(TypeError, ValueError):
             written = _write(value, depth)
@@ -91,7 +102,7 @@ def _write_exception(error: Exception, depth: int) -> dict[str, Any]:
 
 
 def _attributes(error: Exception) -> Iterator[tuple[str, object]]:
-    """Yield also those in slots, such as ``errno``."""
+    """Yield the exception's attributes, also those in slots, such as ``errno``."""
     yield from vars(error).items()
     if isinstance(error, ExceptionGroup):
         return
@@ -126,9 +137,9 @@ def _write(value: Any, depth: int) -> object:
     kind = type(value)
     if value is None or kind in (bool, int, float, str):
         return value
-    for name, (scalar, write, _) in _SCALARS.items():
-        if kind is scalar:
-            return name, write(value)
+    for name, scalar in _SCALARS.items():
+        if kind is scalar.kind:
+            return name, scalar.write(value)
     if isinstance(value, Enum):
         return "enum", (names_of(kind, Enum), _write(value.value, depth))
     if depth > 0 and isinstance(value, Exception):
@@ -142,7 +153,10 @@ def _write(value: Any, depth: int) -> object:
 
 
 def _is_text(value: object) -> bool:
-    """Tell that also of Django's lazy translations, which its errors hold."""
+    """Tell whether the value is a string, or one of Django's lazy translations.
+
+    Django's errors hold those.
+    """
     kind = type(value)
     is_lazy = kind.__module__ == "django.utils.functional" and hasattr(kind, "lower")
     if is_lazy:
@@ -158,18 +172,23 @@ def _read(written: Any, step: str) -> Any:
         return written
     name, data = written
     if name == "enum":
-        return loaded_classes(data[0], Enum)[-1](_read(data[1], step))
+        class_names, value = data
+        enum = loaded_classes(class_names, Enum)[-1]
+        return enum(_read(value, step))
     if name == "exception":
         return _read_exception(data, step)
     if name == "dict":
         return {_read(key, step): _read(value, step) for key, value in data}
     if name in _COLLECTIONS:
         return _COLLECTIONS[name](_read(one, step) for one in data)
-    return _SCALARS[name][2](data)
+    return _SCALARS[name].read(data)
 
 
 def _read_exception(data: Mapping[str, Any], step: str) -> Exception:
-    """No ``__init__`` runs: its arguments are unknown."""
+    """Rebuild an exception from its stored data.
+
+    No ``__init__`` runs: its arguments are unknown.
+    """
     if "invalid" in data:
         return _validation_error(*data["invalid"])
     values = {}
@@ -183,7 +202,8 @@ def _read_exception(data: Mapping[str, Any], step: str) -> Exception:
     if "group" in data:
         title, members = data["group"]
         group = [title, [_read_exception(one, step) for one in members]]
-    kinds, error = loaded_classes(data["class"], Exception), None
+    kinds = loaded_classes(data["class"], Exception)
+    error = None
     if len(kinds) == 1 and not lost:
         with suppress(AttributeError):  # An attribute is read-only.
             error = _instance(kinds[0], group, values)
@@ -217,9 +237,11 @@ def _stand_in(
     loaded, then its bases serve."""
     names = data["class"]
     bases: list[Any] = []
-    for at in range(len(names)):
-        found = loaded_classes(names[at:], Exception)
-        bases += [one for one in found if not any(one in b.__mro__ for b in bases)]
+    for start in range(len(names)):
+        found = loaded_classes(names[start:], Exception)
+        bases += [
+            one for one in found if not any(one in base.__mro__ for base in bases)
+        ]
     module, name = names[0]
 
     def refuse(attribute: str) -> NoReturn:
@@ -262,11 +284,13 @@ def _stand_in(
 def _validation_error(title: str, errors: list[dict[str, Any]]) -> ValidationError:
     """Rebuild pydantic's error, which has no subclasses and no attributes."""
     lines: list[Any] = []
-    for one in errors:
-        line = one | {"loc": tuple(one["loc"]), "input": one.get("input")}
+    for error in errors:
+        line = error | {"loc": tuple(error["loc"]), "input": error.get("input")}
         try:
             ValidationError.from_exception_data(title, [cast(Any, line)])
         except (KeyError, TypeError):  # Its type is not one of pydantic's own.
-            line["type"] = PydanticCustomError(one["type"], one["msg"], one.get("ctx"))
+            line["type"] = PydanticCustomError(
+                error["type"], error["msg"], error.get("ctx")
+            )
         lines.append(line)
     return ValidationError.from_exception_data(title, lines)

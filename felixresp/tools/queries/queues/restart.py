@@ -19,24 +19,28 @@ from felixresp.client.round_trips import (
     fields_of,
     in_transaction,
 )
-from felixresp.client.step_format import children, join_key, joins, keep, steps_key
+from felixresp.client.step_format import child_places, join_key, joins, keep, steps_key
 from felixresp.job_format import GROUP, job_id_of, result_key
 from felixresp.tools.queries.text_replies import as_text
 
 _BATCH = 50  # Jobs in one transaction.
 
 
-class _Dead(NamedTuple):
+class _DeadJob(NamedTuple):
     stream: str
     entry_id: str
     job_id: str
     steps: dict[str, str]
 
     @property
+    def steps_key(self) -> str:
+        return steps_key(self.stream, self.job_id)
+
+    @property
     def hashes(self) -> list[str]:
         names = sorted(joins(self.steps))
         outcomes = (join_key(self.stream, self.job_id, name) for name in names)
-        return [steps_key(self.stream, self.job_id), *outcomes]
+        return [self.steps_key, *outcomes]
 
     @property
     def place(self) -> Place:
@@ -44,8 +48,11 @@ class _Dead(NamedTuple):
 
     @property
     def children(self) -> frozenset[Place]:
-        sent = (children(self.steps, name) for name in joins(self.steps))
-        return frozenset(child[1:] for join in sent for child in join)
+        return frozenset(
+            place
+            for name in joins(self.steps)
+            for place in child_places(self.steps, name)
+        )
 
     def restart_commands(self) -> Iterator[Command]:
         hashes = self.hashes
@@ -53,13 +60,16 @@ class _Dead(NamedTuple):
         yield from (("HGETALL", key) for key in hashes)
         yield "DEL", *hashes, result_key(self.stream, self.job_id)
         if self.steps:  # A task without steps would never delete the hash.
-            yield "HSETNX", hashes[0], "restart", token_hex(8)
-            yield from keep(hashes[0])
+            yield "HSETNX", self.steps_key, "restart", token_hex(8)
+            yield from keep(self.steps_key)
 
 
 class Restart:
-    """Call ``prepare()`` for all selected jobs before ``redrive()`` for any: a child
-    that is selected with its parent must not run. Both raise ReplyError."""
+    """Redrives dead letters from the start.
+
+    Call ``prepare()`` for all selected jobs before ``redrive()`` for any: a child that
+    is selected with its parent must not run. Both raise ReplyError.
+    """
 
     def __init__(self) -> None:
         self.busy = 0  # Jobs that stay dead: a child's code is still running.
@@ -68,8 +78,8 @@ class Restart:
 
     def prepare(self, key: bytes, ids: Sequence[bytes]) -> RoundTrips[None]:
         """Cancel or discard the children of the dead letters among these entries."""
-        for at in range(0, len(ids), _BATCH):
-            for job in (yield from _read_dead(key, ids[at : at + _BATCH])):
+        for start in range(0, len(ids), _BATCH):
+            for job in (yield from _read_dead(key, ids[start : start + _BATCH])):
                 places = job.children
                 # A child that still runs could report, and be taken for its successor.
                 if (yield from cancel_children(list(places))):
@@ -80,17 +90,19 @@ class Restart:
     def redrive(self, key: bytes, ids: Sequence[bytes]) -> RoundTrips[int]:
         """Restart the dead letters among these entries, and return their number."""
         done = 0
-        for at in range(0, len(ids), _BATCH):
-            dead = yield from _read_dead(key, ids[at : at + _BATCH])
+        for start in range(0, len(ids), _BATCH):
+            dead = yield from _read_dead(key, ids[start : start + _BATCH])
             self.busy += sum(job.place in self._busy for job in dead)
             # Not one that has run since, and has other children now.
-            jobs = [j for j in dead if self._ended.get(j.place) == hash(j.children)]
+            jobs = [
+                job for job in dead if self._ended.get(job.place) == hash(job.children)
+            ]
             if jobs:
                 done += yield from _restart(jobs)
         return done
 
 
-def _read_dead(key: bytes, ids: Sequence[bytes]) -> RoundTrips[list[_Dead]]:
+def _read_dead(key: bytes, ids: Sequence[bytes]) -> RoundTrips[list[_DeadJob]]:
     """Read the dead letters among these entries, each with the steps that it has."""
     stream = as_text(key)
     found = yield from read_jobs([(stream, as_text(id_)) for id_ in ids])
@@ -107,29 +119,31 @@ def _read_dead(key: bytes, ids: Sequence[bytes]) -> RoundTrips[list[_Dead]]:
     )
     rows = zip(job_ids.items(), replies, replies[len(job_ids) :], strict=False)
     return [
-        _Dead(stream, entry_id, job_id, fields_of(steps))
+        _DeadJob(stream, entry_id, job_id, fields_of(steps))
         for (entry_id, job_id), steps, job in rows
         if fields_of(job).get("state") == "dead"
     ]
 
 
-def _restart(jobs: Sequence[_Dead]) -> RoundTrips[int]:
+def _restart(jobs: Sequence[_DeadJob]) -> RoundTrips[int]:
     parts = [list(job.restart_commands()) for job in jobs]
     commands = (command for part in parts for command in part)
-    replies, done = iter((yield from in_transaction(*commands))), 0
+    replies = iter((yield from in_transaction(*commands)))
+    done = 0
     for job, part in zip(jobs, parts, strict=True):
         was_dead, *contents = islice(replies, len(part))
-        done += was_dead
-        if not was_dead:
-            yield from _restore(job.hashes, contents)
+        if was_dead:
+            done += 1
+        else:
+            yield from _restore(job, contents)
     return done
 
 
-def _restore(hashes: Sequence[str], contents: Sequence[Any]) -> RoundTrips[None]:
+def _restore(job: _DeadJob, contents: Sequence[Any]) -> RoundTrips[None]:
     """Put back the steps of a job that somebody else has redriven since the last round
     trip. WATCH would prevent that, but the documented users lack the permission."""
-    writes: list[Command] = [("HDEL", hashes[0], "restart")]
-    for key, words in zip(hashes, contents, strict=False):
+    writes: list[Command] = [("HDEL", job.steps_key, "restart")]
+    for key, words in zip(job.hashes, contents, strict=False):
         writes += (("HSETNX", key, *pair) for pair in fields_of(words).items())
         writes += keep(key)
     yield from in_transaction(*writes)
