@@ -39,7 +39,9 @@ class JobChange:
     """
 
     def __init__(self, change: str, job: Job, group: bytes, user: str = "") -> None:
-        self.change, self.job, self.group = change, job, group
+        self.change = change
+        self.job = job
+        self.group = group
         self.id = b""  # Set once the job is changed. A scheduled job gets a new one.
         self.ending = Ending()
         self.restart: Restart | None = None  # To retry a dead letter from the start.
@@ -90,7 +92,9 @@ class JobChange:
         else:
             yield from self._cancel()
         places = list(self.running_children)
-        kills: list[Command] = [("XJOB", "KILL", key, GROUP, i) for key, i in places]
+        kills: list[Command] = [
+            ("XJOB", "KILL", key, GROUP, id_) for key, id_ in places
+        ]
         if self.id and job.state in ("running", "cancelling"):
             places.append((as_text(job.key), as_text(job.id)))
             kills.append(self._xjob("KILL"))
@@ -118,7 +122,8 @@ class JobChange:
             yield from self.ending.dead(self.job.key, self.group, [ended])
 
     def _give_up(self) -> RoundTrips[None]:
-        job, reason = self.job, f"given up by {self._user}"
+        job = self.job
+        reason = f"given up by {self._user}"
         if job.state == "cancelling":  # A nack would free its key while its code runs.
             return
         if job.state == "retrying" and job.reason:  # As XJOB DEADLETTER does.

@@ -56,7 +56,10 @@ class Client:
     _ping: Request = "PING", FAIL_FAST
 
     def __init__(self, url: str, variable: str = "") -> None:
-        """``variable`` names the environment variable that may hold the password."""
+        """Connect to the server.
+
+        ``variable`` names the environment variable that may hold the password.
+        """
         try:
             self.url = ServerUrl.parse(url)
         except BadUrl as error:
@@ -73,7 +76,7 @@ class Client:
 
     @property
     def signed_in_url(self) -> ServerUrl:
-        """The URL with the password in use, wherever that has come from."""
+        """Return the URL with the password in use, wherever that has come from."""
         return replace(self.url, password=self._password or "")
 
     def ask(self, *args: Arg) -> Any:
@@ -108,7 +111,8 @@ class Client:
         other = copy(self)
         scheme = "redis" if self.url.scheme == "unix" else self.url.scheme
         host = host or ("localhost" if self.url.scheme == "unix" else self.url.host)
-        other.name = f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}"
+        address = f"[{host}]" if ":" in host else host
+        other.name = f"{scheme}://{address}:{port}"
         other.url = replace(self.url, scheme=scheme, host=host, port=port, database=0)
         other._connection = None
         other.ask_all([])
@@ -164,7 +168,9 @@ class Client:
         *replies, pong = self.ask_all(requests)
         if str(pong).startswith(("NOAUTH", "DENIED")):
             replies.append(pong)
-        error = next((r for r in replies if isinstance(r, ReplyError)), None)
+        error = next(
+            (reply for reply in replies if isinstance(reply, ReplyError)), None
+        )
         if error is None:
             return
         self.close()
@@ -182,7 +188,8 @@ class Client:
     def _read(self, depth: int = 0) -> Any:
         """Read one RESP2 reply. Raises OSError for malformed input."""
         line = self._replies.readline(_LINE_MAX_BYTES)
-        kind, rest = line[:1], line[1:-2]
+        kind = line[:1]
+        rest = line[1:-2]
         if not line.endswith(b"\r\n"):
             raise OSError(_NOT_RESP if line else _CLOSED)
         if kind == b"$":

@@ -75,7 +75,8 @@ class Ending:
         if as_text(group) != GROUP:  # The workers of tasks still run these jobs.
             return
         tasks, ttl_s = self._begin(jobs)
-        stores, reports = [], []
+        stores = []
+        reports = []
         for job in tasks:
             reason = as_bytes(job.reason).decode(errors="replace")
             stores += store_failure(as_text(key), job.job_id, ttl_s, reason)
@@ -84,8 +85,8 @@ class Ending:
         for reply in (yield stores):
             if isinstance(reply, ReplyError):
                 self.fail("result", 1, str(reply))
-        for _, together in groupby(sorted(reports, key=_STREAM), _STREAM):
-            while batch := list(islice(together, _REPORTS)):
+        for _, of_one_stream in groupby(sorted(reports, key=_STREAM), _STREAM):
+            while batch := list(islice(of_one_stream, _REPORTS)):
                 try:
                     yield from send_reports(batch)
                 except ReplyError as error:

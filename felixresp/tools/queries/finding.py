@@ -19,7 +19,7 @@ from felixresp.tools.queries.queues import ask_each, ask_each_if_possible
 ENTRY_ID = re.compile(rb"[0-9]{1,19}-[0-9]{1,19}")
 _ANY_ENTRY_ID = re.compile(rb"([0-9]{1,20})(?:-([0-9]{1,20}))?")
 _GENERATED_ID = re.compile(rb"[0-9]{13}-[0-9]{1,19}")
-_CRON_RUN = re.compile(rb".+([0-9]{13}-[0-9]{1,19})", re.DOTALL)
+_CRON_RUN = re.compile(rb".+(?P<entry_id>[0-9]{13}-[0-9]{1,19})", re.DOTALL)
 _CANDIDATES = 100
 
 
@@ -46,21 +46,22 @@ def find_job(
         return None
     if ENTRY_ID.fullmatch(id_):
         jobs = yield from jobs_at(keys, group, id_)
-        jobs = jobs or (yield from _letters_without_entry(keys, group, id_))
+        if not jobs:
+            jobs = yield from _letters_without_entry(keys, group, id_)
         # The queue's own stream has no other name, so it wins over the partitions.
         if len(jobs) > 1 and jobs[0].key != queue_of(jobs[0].key):
             raise AmbiguousID(jobs)
         if jobs:
             return jobs[0]
     if cron_run := _CRON_RUN.fullmatch(id_):
-        for job in (yield from jobs_at(keys, group, cron_run[1])):
+        for job in (yield from jobs_at(keys, group, cron_run["entry_id"])):
             if job.own_id == id_:
                 return job
     return (yield from _search(keys, group, id_, prefer))
 
 
 def is_entry_id(id_: bytes) -> bool:
-    """Whether the server takes this for an entry ID, if only a bare number."""
+    """Tell whether the server takes this for an entry ID, if only a bare number."""
     found = _ANY_ENTRY_ID.fullmatch(id_)
     return found is not None and all(int(part or 0) < 2**64 for part in found.groups())
 

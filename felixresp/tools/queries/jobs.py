@@ -20,7 +20,10 @@ Fields = Sequence[tuple[bytes, bytes]]
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """An empty task or pattern stands for the jobs that have none."""
+    """Which jobs to take.
+
+    An empty task or pattern stands for the jobs that have none.
+    """
 
     text: bytes = b""
     task: bytes | None = None
@@ -35,9 +38,15 @@ class Filter:
         return bool(self.options())
 
     def options(self) -> Sequence[Arg]:
-        given = {"TEXT": self.text or None, "TASK": self.task, "PATTERN": self.pattern}
-        pairs = ((name, value) for name, value in given.items() if value is not None)
-        return [word for pair in pairs for word in pair]
+        """Return the filter as options of XJOB SCAN."""
+        options: list[Arg] = []
+        if self.text:
+            options += "TEXT", self.text
+        if self.task is not None:
+            options += "TASK", self.task
+        if self.pattern is not None:
+            options += "PATTERN", self.pattern
+        return options
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +69,7 @@ class Job:
 
     @property
     def own_id(self) -> bytes:
-        """The ID that the job's code, logs and results know it by."""
+        """Return the ID that the job's code, logs and results know it by."""
         first = first_values(self.fields)
         own_id: bytes = as_bytes(job_id_of(as_text(self.id), first))
         return own_id
@@ -72,31 +81,36 @@ def first_values(fields: Fields) -> dict[str, str]:
 
 
 def task_job_id(entry_id: bytes, fields: Fields) -> str:
-    """The job's own ID; empty if it is no task job."""
+    """Return the job's own ID; empty if it is no task job."""
     first = first_values(fields)
     return job_id_of(as_text(entry_id), first) if first.get("task") else ""
 
 
 def stream_for(name: bytes, keys: Sequence[bytes], fields: Fields) -> bytes:
-    """The stream of a queue that takes a new job, as a task's producer chooses it.
-    Raises ValueError."""
+    """Return the stream of a queue that takes a new job, as a task's producer chooses
+    it.
+
+    Raises ValueError.
+    """
     partitions = [key for key in keys if key != name]
     first = dict(reversed(fields))
-    if not partitions or not (together := first.get(b"key") or first.get(b"unique")):
+    if not partitions or not (routing_key := first.get(b"key") or first.get(b"unique")):
         return random.choice(partitions or keys)
     count = min(len(partitions), PARTITIONS_MAX)
     if set(as_text(list(keys))) != set(partition_keys(as_text(name), count)):
         msg = "the number of partitions is unclear: name the partition for this key"
         raise ValueError(msg)
-    key: bytes = as_bytes(partition_for(as_text(name), count, as_text(together)))
+    key: bytes = as_bytes(partition_for(as_text(name), count, as_text(routing_key)))
     return key
 
 
 def new_fields(
     task: bytes, args: bytes, kwargs: bytes, pairs: Sequence[bytes], now_ms: int
 ) -> Fields:
-    """The fields of a job that a person typed; ``pairs`` are ``name=value``. Raises
-    ValueError with the mistake."""
+    """Build the fields of a job that a person typed; ``pairs`` are ``name=value``.
+
+    Raises ValueError with the mistake.
+    """
     fields = []
     for pair in pairs:
         name, equals, value = pair.partition(b"=")

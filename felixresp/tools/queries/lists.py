@@ -18,13 +18,16 @@ class Element:
 
 
 def read_ends(key: bytes, length: int) -> RoundTrips[list[Element]]:
-    """One at a time and from the outside in, as elements may be large."""
+    """Read the first and last elements of a list.
+
+    They may be large, so this reads one at a time, from the outside in.
+    """
     indexes = [index for at in range(_PER_END) for index in (at, -at - 1)]
     found: list[Element] = []
     for index in indexes[:length]:
         (value,) = yield from ask(("LINDEX", key, index))
         if value is not None:
             found.append(Element(index, as_bytes(value)))
-        if sum(len(each.value) for each in found) > _BYTES_MAX:
+        if sum(len(element.value) for element in found) > _BYTES_MAX:
             break
-    return sorted(found, key=lambda each: (each.index < 0, each.index))
+    return sorted(found, key=lambda element: (element.index < 0, element.index))

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.client.waking import wake_parents
-from felixresp.tools.queries.bulk.survey import Selection
+from felixresp.tools.queries.bulk.survey import Batch, Selection
 from felixresp.tools.queries.ending import Ended, Ending
 from felixresp.tools.queries.queues.letter_change import redrive
 from felixresp.tools.queries.queues.restart import Restart
@@ -26,24 +26,30 @@ _IN_DOUBT = "may have run"  # In a router's error.
 
 
 class Action:
-    """Run each of ``steps()``; if the server does not reply, call ``lose()`` and go on.
-    After an error the rest of that stream is left, and the other streams go on."""
+    """A change of all jobs of a selection.
+
+    Run each of ``steps()``; if the server does not reply, call ``lose()`` and go on.
+    After an error the rest of that stream is left, and the other streams go on.
+    """
 
     def __init__(
         self, change: str, selection: Selection, restart: Restart | None = None
     ) -> None:
-        self.change, self.selection, self.restart = change, selection, restart
+        self.change = change
+        self.selection = selection
+        self.restart = restart
         self.done = 0
         self.gone = 0  # They had left the selection's state.
         self.unknown = 0  # Their change got no reply.
         self.errors: dict[bytes, str] = {}  # By key.
         self.ending = Ending()
         self.is_stopped = False
-        self._key, self._unanswered = b"", 0
+        self._key = b""
+        self._unanswered = 0
 
     @property
     def left(self) -> int:
-        """The jobs that were refused, or not reached."""
+        """Count the jobs that were refused, or not reached."""
         return self.selection.count - self.done - self.gone - self.unknown
 
     @property
@@ -51,7 +57,7 @@ class Action:
         return not (self.left or self.unknown or self.ending.failures)
 
     def steps(self) -> Iterator[RoundTrips[None]]:
-        batches: Iterable[tuple[bytes, str, list[bytes]]] = self.selection.batches()
+        batches: Iterable[Batch] = self.selection.batches()
         if self.restart:
             batches = list(batches)
             for key, _, ids in batches:
@@ -64,6 +70,7 @@ class Action:
             yield wake_parents(self.ending.parents)
 
     def lose(self, error: str) -> None:
+        """Note that the current stream has failed, and which outcomes are unknown."""
         self.errors[self._key] = error
         self.unknown += self._unanswered
         self._unanswered = 0
@@ -95,7 +102,8 @@ class Action:
             self.lose(str(error))
 
     def _redrive(self, key: bytes, ids: list[bytes]) -> RoundTrips[None]:
-        selection, restart = self.selection, self.restart
+        selection = self.selection
+        restart = self.restart
         # A parent may have caught a failure while the question was open.
         wanted = yield from selection.orphans.filter_ids(key, ids)
         selection.count -= len(ids) - len(wanted)
@@ -109,8 +117,8 @@ class Action:
     def _change(self, key: bytes, state: str, ids: list[bytes]) -> RoundTrips[None]:
         subcommand = CHANGES["run" if self.change == "retry" else self.change]
         option = [state] if state in _NAMED_STATES else []
-        start = "XJOB", subcommand, key, self.selection.group
-        (reply,) = yield from ask((*start, *option, *ids))
+        group = self.selection.group
+        (reply,) = yield from ask(("XJOB", subcommand, key, group, *option, *ids))
         del ids[: len(reply)]
         rows = list(filter(None, reply))
         self._count(len(reply), len(rows))
@@ -118,7 +126,7 @@ class Action:
         if self.change == "cancel":
             yield from self.ending.cancelled(key, ended)
         elif self.change == "dead-letter":
-            yield from self.ending.dead(key, self.selection.group, ended)
+            yield from self.ending.dead(key, group, ended)
 
     def _count(self, answered: int, done: int) -> None:
         self._unanswered = 0

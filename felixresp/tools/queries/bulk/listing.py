@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
@@ -15,8 +15,13 @@ _COUNT_MAX = 1000
 _DUE_SHIFT = 136  # A cursor of the scheduled jobs begins with a due time.
 
 
+class _Ranked(NamedTuple):
+    rank: tuple[int, int]
+    job: Job
+
+
 class QueueScan:
-    """About ``count`` jobs of these states, one state after the other. Run
+    """Lists about ``count`` jobs of these states, one state after the other. Run
     ``step()`` until ``is_done``.
 
     The streams are merged by ID, or by due time. With a filter they follow one another
@@ -32,19 +37,23 @@ class QueueScan:
         count: int,
         cursor: str = "",
     ) -> None:
-        """Raises ValueError for a bad cursor."""
+        """Begin at the cursor, or at the start. Raises ValueError for a bad cursor."""
         self.jobs: list[Job] = []
-        self._keys, self._group, self._filter, self._count = keys, group, filter_, count
+        self._keys = keys
+        self._group = group
+        self._filter = filter_
+        self._count = count
         state, position, *stream = (cursor or f"{states[0]}-0").split("-")
         self._states = states[states.index(state) :]
         self._cursors: dict[int, int] = {}  # By the index of each unfinished stream.
-        self._next = self._shift = 0  # The first is the stream that is furthest behind.
-        self._ahead: list[tuple[tuple[int, int], Job]] = []  # Of that one, by rank.
+        self._next = 0  # The index of the stream that is furthest behind.
+        self._shift = 0  # The low bits of a cursor that the merge ignores.
+        self._ahead: list[_Ranked] = []  # Read, but ahead of that stream.
         self._begin(int(position, 16), int(stream[0]) if stream else 0)
 
     @property
     def cursor(self) -> str:
-        """Where another scan can continue; empty at the end."""
+        """Return where another scan can continue; empty at the end."""
         if not self._states:
             return ""
         return f"{self._states[0]}-{self._cursors[self._next]:x}-{self._next}"
@@ -56,25 +65,29 @@ class QueueScan:
     def step(self) -> RoundTrips[None]:
         shares = 1 if self._filter else len(self._cursors)
         count = min(max((self._count - len(self.jobs)) // shares, 1), _COUNT_MAX)
-        target = self._keys[self._next], self._group, self._states[0]
+        key = self._keys[self._next]
         cursor = f"{self._cursors[self._next]:x}"
-        page = yield from scan_page(*target, cursor, self._filter, "COUNT", count)
-        self._merge(*page)
+        next_cursor, rows = yield from scan_page(
+            key, self._group, self._states[0], cursor, self._filter, "COUNT", count
+        )
+        self._merge(next_cursor, rows)
 
     def _merge(self, cursor: bytes, rows: Sequence[Any]) -> None:
-        at = self._next
+        index = self._next
         for row in rows:
-            job = replace(read_map(Job, row), key=self._keys[at])
+            job = replace(read_map(Job, row), key=self._keys[index])
             ms, _, sequence = job.id.partition(b"-")
             position = job.until if self._shift else int(ms) << 64 | int(sequence)
-            self._ahead.append((self._rank(at, position), job))
-        self._cursors[at] = int(cursor, 16)
-        if not self._cursors[at]:
-            del self._cursors[at]
-        self._ahead.sort(key=lambda pair: pair[0])
+            self._ahead.append(_Ranked(self._rank(index, position), job))
+        self._cursors[index] = int(cursor, 16)
+        if not self._cursors[index]:
+            del self._cursors[index]
+        self._ahead.sort(key=lambda ranked: ranked.rank)
         ready = len(self._ahead)
         if self._cursors:
-            last, self._next = min((self._reached(at), at) for at in self._cursors)
+            last, self._next = min(
+                (self._reached(index), index) for index in self._cursors
+            )
             ready = sum(rank <= last for rank, _ in self._ahead)
         self.jobs += [job for _, job in self._ahead[:ready]]
         del self._ahead[:ready]
@@ -91,12 +104,15 @@ class QueueScan:
         self._next = first
         self._cursors = dict.fromkeys(range(first, len(self._keys)), 0)
         if not self._filter:
-            for at in range(len(self._keys)):
-                self._cursors[at] = (cursor >> shift) + (at < first) << shift
+            for index in range(len(self._keys)):
+                position = cursor >> shift
+                if index < first:  # It wins a tie, so it is past this position.
+                    position += 1
+                self._cursors[index] = position << shift
         self._cursors[first] = cursor
 
-    def _reached(self, at: int) -> tuple[int, int]:
-        return self._rank(at, self._cursors[at] >> self._shift)
+    def _reached(self, index: int) -> tuple[int, int]:
+        return self._rank(index, self._cursors[index] >> self._shift)
 
-    def _rank(self, at: int, position: int) -> tuple[int, int]:
-        return (at, position) if self._filter else (position, at)
+    def _rank(self, index: int, position: int) -> tuple[int, int]:
+        return (index, position) if self._filter else (position, index)

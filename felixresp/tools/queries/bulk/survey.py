@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
@@ -31,6 +31,14 @@ class Group(Reason):
     task: bytes = b""
 
 
+class Batch(NamedTuple):
+    """Selected jobs of one stream, in one state."""
+
+    key: bytes
+    state: str
+    ids: list[bytes]
+
+
 class Survey:
     """Reads all matching jobs. Run ``step()`` until ``is_done``."""
 
@@ -43,7 +51,9 @@ class Survey:
         states: Sequence[str],
         filter_: Filter,
     ) -> None:
-        self.group, self.states, self.filter = group, states, filter_
+        self.group = group
+        self.states = states
+        self.filter = filter_
         self.count = 0
         self._cursors = {(key, state): b"0" for state in states for key in keys}
 
@@ -52,7 +62,8 @@ class Survey:
         return not self._cursors
 
     def step(self) -> RoundTrips[None]:
-        self.add(*(yield from self._next_page()))
+        key, state, rows = yield from self._next_page()
+        self.add(key, state, rows)
 
     def _next_page(self) -> RoundTrips[tuple[bytes, str, list[Any]]]:
         (key, state), cursor = next(iter(self._cursors.items()))
@@ -85,9 +96,10 @@ class Summary(Survey):
 
     @property
     def groups(self) -> Sequence[Group]:
-        """The largest first."""
+        """Return the groups, the largest first."""
         return sorted(
-            self._groups.values(), key=lambda g: (-g.count, g.task, g.pattern)
+            self._groups.values(),
+            key=lambda group: (-group.count, group.task, group.pattern),
         )
 
     def add(self, key: bytes, state: str, rows: Sequence[Any]) -> None:  # noqa: ARG002
@@ -160,11 +172,12 @@ class Selection(Survey):
                 jobs += yield from jobs_at([key], self.group, id_)
         return jobs
 
-    def batches(self) -> Iterator[tuple[bytes, str, list[bytes]]]:
+    def batches(self) -> Iterator[Batch]:
         """Yield some IDs with their key and state, and leave the selection empty."""
-        batches, self._batches = self._batches, []
+        batches = self._batches
+        self._batches = []
         for key, state, ids in batches:
-            yield key, state, zlib.decompress(ids).split()
+            yield Batch(key, state, zlib.decompress(ids).split())
 
 
 def _first_middle_last(items: Sequence[T]) -> list[T]:

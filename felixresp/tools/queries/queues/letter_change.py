@@ -78,7 +78,9 @@ class LetterChange:
         include_orphans: bool = True,
         restart: Restart | None = None,
     ) -> None:
-        self.do, self.group, self.restart = do, group, restart
+        self.do = do
+        self.group = group
+        self.restart = restart
         self.orphans = Orphans(group, include=include_orphans or do == "discard")
         self.count = self.done = 0
         self.examples: list[Letter] = []
@@ -87,7 +89,10 @@ class LetterChange:
         self._matches: dict[bytes, int] = {}  # The most to take from each stream.
 
     def applies_to(self, letter: Letter) -> bool:
-        """A dead letter whose entry was deleted can only be discarded."""
+        """Tell whether the change can be made to this dead letter.
+
+        A dead letter whose entry was deleted can only be discarded.
+        """
         return bool(letter.present) or self.do == "discard"
 
     def add_ids(self, key: bytes, ids: Sequence[bytes]) -> None:
@@ -121,13 +126,15 @@ class LetterChange:
 
     def _needs_ids(self, key: bytes, filters: Sequence[Arg]) -> RoundTrips[bool]:
         """Tell whether the matches cannot be left to one command of the server."""
-        return bool(self.restart) or (yield from self.orphans.may_match(key, *filters))
+        if self.restart:
+            return True
+        return (yield from self.orphans.may_match(key, *filters))
 
     def _list_matches(self, key: bytes) -> RoundTrips[None]:
         start = b"-"
         while True:
-            which = self.group, start, "+", *self._filters, "COUNT", _BATCH
-            (rows,) = yield from ask(("XDLQ", "LIST", key, *which))
+            request = "XDLQ", "LIST", key, self.group, start, "+", *self._filters
+            (rows,) = yield from ask((*request, "COUNT", _BATCH))
             page = read_rows(Letter, {key: as_bytes(rows)})
             letters = {one.id: one for one in page}
             ids = yield from self.orphans.filter_ids(key, list(letters))
@@ -138,7 +145,7 @@ class LetterChange:
 
     @property
     def filtered_keys(self) -> Sequence[bytes]:
-        """The streams whose matches were only counted, and so gave no examples."""
+        """Return the streams whose matches were only counted, without examples."""
         return list(self._matches)
 
     def expect_matches(
@@ -150,7 +157,8 @@ class LetterChange:
             if (yield from self._needs_ids(key, filters)):
                 yield from self.count_matches(keys, filters)
                 return
-        self._filters, self.count = filters, count
+        self._filters = filters
+        self.count = count
         self._matches = dict.fromkeys(keys, count)
 
     @property
@@ -174,15 +182,17 @@ class LetterChange:
             ids = yield from self.orphans.filter_ids(key, selected)
             self.count -= len(selected) - len(ids)
             if self.do == "redrive":
-                self.done += yield from redrive(key, self.group, ids, self.restart)
+                done = yield from redrive(key, self.group, ids, self.restart)
             else:
-                self.done += (yield from ask(self._command(key, *ids)))[0]
+                (done,) = yield from ask(self._command(key, *ids))
+            self.done += done
         for command in self._filter_commands():
-            self.done += (yield from ask(command))[0]
+            (done,) = yield from ask(command)
+            self.done += done
 
     @property
     def gone(self) -> int:
-        """How many were no dead letters any more when it was their turn."""
+        """Count those that were no dead letters any more when it was their turn."""
         return self.count - self.done - (self.restart.busy if self.restart else 0)
 
     def _batches(self) -> Iterator[tuple[bytes, list[bytes]]]:
@@ -191,8 +201,8 @@ class LetterChange:
         for key, added in self._ids.items():
             ids = sorted(added[:left], key=id_order)
             left -= len(ids)
-            for at in range(0, len(ids), _BATCH):
-                yield key, ids[at : at + _BATCH]
+            for start in range(0, len(ids), _BATCH):
+                yield key, ids[start : start + _BATCH]
 
     def _filter_commands(self) -> Iterator[Command]:
         """Yield the requests. The LIMIT of each follows from what is done by then."""

@@ -30,7 +30,7 @@ class CronRow:
     last_reason: bytes = b""
 
     def job_id(self, entry_id: bytes) -> bytes:
-        """The own ID of the run with this entry."""
+        """Return the own ID of the run with this entry."""
         first = {as_text(name): as_text(value) for name, value in reversed(self.fields)}
         return job_id_of(as_text(entry_id), first).encode(errors="surrogateescape")
 
@@ -47,14 +47,19 @@ class CronPage:
 
 
 def cron_request(start: tuple[bytes, bytes], count: int, text: bytes = b"") -> Request:
-    """``start`` is a key and a name. The server's limit is 999 for ``count``."""
+    """Build the request for one page.
+
+    ``start`` is a key and a name. The server's limit is 999 for ``count``.
+    """
     return "XCRON", "OVERVIEW", "FROM", *start, "COUNT", count + 1, "TEXT", text
 
 
 def read_cron_page(reply: Any, count: int) -> CronPage:
-    """A router sends the first rows of each shard."""
+    """Parse the reply, and keep its first ``count`` schedules.
+
+    A router sends the first rows of each shard.
+    """
     page = read_map(CronPage, reply)
     rows = sorted(page.schedules, key=lambda row: (row.key, row.name))
-    return replace(
-        page, schedules=rows[:count], following=next(iter(rows[count:]), None)
-    )
+    following = rows[count] if len(rows) > count else None
+    return replace(page, schedules=rows[:count], following=following)

@@ -34,7 +34,8 @@ def other_databases(pattern: bytes = b"*") -> RoundTrips[list[Database]]:
     if isinstance(reply, ReplyError):
         return []
     report = named(as_bytes(reply))
-    waiting, dead = defaultdict[int, Counter[bytes]](Counter), Counter[int]()
+    waiting = defaultdict[int, Counter[bytes]](Counter)
+    dead = Counter[int]()
     for db, name, jobs, letters in sorted(report["queues"]):
         waiting[db][name] += jobs
         dead[db] += letters

@@ -37,10 +37,16 @@ class _Minute(NamedTuple):
 def find_outage(
     failed: Mapping[int, int], done: Mapping[int, int], *, has_recovered: bool
 ) -> Outage | None:
-    """The outage that goes on, or else the clearest. ``has_recovered`` says that the
-    latest job was done, and that the last failure is some time ago."""
+    """Find the outage that goes on, or else the clearest.
+
+    ``has_recovered`` says that the latest job was done, and that the last failure is
+    some time ago.
+    """
     share = min(_SHARES)
-    if not any(n > share * (n + done.get(at, 0)) for at, n in failed.items()):
+    if not any(
+        count > share * (count + done.get(minute, 0))
+        for minute, count in failed.items()
+    ):
         return None
     minutes = _minutes(failed, done)
     first = None
@@ -65,44 +71,60 @@ def find_outage(
 
 
 def _minutes(failed: Mapping[int, int], done: Mapping[int, int]) -> list[_Minute]:
-    """No period begins or ends between two failures, so those minutes become one."""
+    """List the minutes with their counts, in order.
+
+    No period begins or ends between two failures, so those minutes become one.
+    """
     numbers = sorted(done)
     before = [0, *accumulate(map(done.__getitem__, numbers))]
-    minutes, counted = [], 0
-    for at in sorted(failed):
-        if gap := before[bisect_left(numbers, at)] - counted:
-            minutes.append(_Minute(at - 1, 0, gap))
-        minutes.append(_Minute(at, failed[at], done.get(at, 0)))
-        counted += gap + done.get(at, 0)
+    minutes = []
+    counted = 0
+    for minute in sorted(failed):
+        if gap := before[bisect_left(numbers, minute)] - counted:
+            minutes.append(_Minute(minute - 1, 0, gap))
+        minutes.append(_Minute(minute, failed[minute], done.get(minute, 0)))
+        counted += gap + done.get(minute, 0)
     return [*minutes, _Minute(minutes[-1].number + 1, 0, before[-1] - counted)]
 
 
 def _clearest(minutes: Sequence[_Minute], start: int) -> slice | None:
-    """The period from ``start`` on that differs most from all other minutes."""
+    """Find the period from ``start`` on that differs most from all other minutes."""
     all_failed, all_done = _totals(minutes)
-    best, most = None, -1.0
+    best = None
+    most = -1.0
     for share in _SHARES:
         period = _heaviest(minutes, start, share)
         failed, done = _totals(minutes[period])
-        rest = all_failed - failed, all_done - done
-        evidence = _fit(failed, done) + _fit(*rest) - _fit(all_failed, all_done)
-        has_risen = failed * sum(rest) >= _RISE_MIN * rest[0] * (failed + done)
+        rest_failed = all_failed - failed
+        rest_done = all_done - done
+        fit_apart = _fit(failed, done) + _fit(rest_failed, rest_done)
+        evidence = fit_apart - _fit(all_failed, all_done)
+        rest_total = rest_failed + rest_done
+        has_risen = failed * rest_total >= _RISE_MIN * rest_failed * (failed + done)
         # Where most attempts fail, there need be no good times to compare with.
         is_clear = all_failed > all_done or (has_risen and evidence >= _EVIDENCE_MIN)
         if failed and is_clear and evidence > most:
-            best, most = period, evidence
+            best = period
+            most = evidence
     return best
 
 
 def _heaviest(minutes: Sequence[_Minute], start: int, share: float) -> slice:
-    """The period with the most failures beyond this share, by Kadane's algorithm."""
-    best, most, excess = slice(0, 0), 0.0, 0.0
+    """Find the period with the most failures beyond this share.
+
+    This is Kadane's algorithm.
+    """
+    best = slice(0, 0)
+    most = 0.0
+    excess = 0.0
     for at, (_, failed, done) in enumerate(minutes[start:], start):
         if excess <= 0:
-            start, excess = at, 0.0
+            start = at
+            excess = 0.0
         excess += failed - share * (failed + done)
         if excess > most:
-            best, most = slice(start, at + 1), excess
+            best = slice(start, at + 1)
+            most = excess
     return best
 
 
@@ -111,7 +133,7 @@ def _totals(minutes: Sequence[_Minute]) -> tuple[int, int]:
 
 
 def _fit(failed: int, done: int) -> float:
-    """The log-likelihood of these outcomes, if all had the same chance to fail."""
+    """Return the log-likelihood of these outcomes, if all were as likely to fail."""
     return sum(
         count * log(count / (failed + done)) for count in (failed, done) if count
     )

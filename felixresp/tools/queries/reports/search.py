@@ -41,7 +41,8 @@ class Result:
         return found[1].decode() if found else ""
 
     def content(self) -> tuple[str, bytes]:
-        """The error as text, the return value as JSON, or else the whole record."""
+        """Return the error as text, the return value as JSON, or else the whole
+        record."""
         try:
             record = json.loads(self.value)
             if isinstance(error := record.get("error") or record.get("traceback"), str):
@@ -71,9 +72,15 @@ class JobSearch:
     def __init__(
         self, id_: bytes, count: int, cursor: str = "", key: bytes | None = None
     ) -> None:
-        """It stops after about ``count`` finds. ``key`` keeps those of one stream."""
+        """Begin a search, or continue one at its cursor.
+
+        It stops after about ``count`` finds. ``key`` keeps those of one stream.
+        """
         self.now = self.shards_down = 0
-        self._id, self._count, self._cursor, self._key = id_, count, cursor or "0", key
+        self._id = id_
+        self._count = count
+        self._cursor = cursor or "0"
+        self._key = key
         self._pass = 0
         self._jobs: dict[object, Found] = {}
         self._results: dict[bytes, Result] = {}
@@ -88,7 +95,7 @@ class JobSearch:
 
     @property
     def cursor(self) -> str:
-        """Where another search can go on; empty if there is nothing more to find."""
+        """Return where another search can go on; empty if nothing is left to find."""
         is_over = self._pass == _END and self._cursor == "0"
         return "" if is_over or self._is_answered() else self._cursor
 
@@ -100,8 +107,10 @@ class JobSearch:
     def step(self) -> RoundTrips[None]:
         (reply,) = as_bytes((yield from ask(("XFIND", self._id, self._cursor))))
         found = read_map(_Reply, reply)
-        self.now, self.shards_down = found.now, found.shards_down
-        self._cursor, self._pass = found.cursor, named(reply)["pass"]
+        self.now = found.now
+        self.shards_down = found.shards_down
+        self._cursor = found.cursor
+        self._pass = named(reply)["pass"]
         for one in found.jobs:
             if self._key in (None, one.key):
                 self._jobs[one.key, one.group, one.job.id] = one
@@ -110,9 +119,14 @@ class JobSearch:
                 self._results[result.result_key] = result
 
     def _is_answered(self) -> bool:
-        """A random ID belongs to one job. The first pass finds all of an entry ID."""
+        """Tell whether further passes can find nothing more.
+
+        A random ID belongs to one job. The first pass finds all of an entry ID.
+        """
         if _RANDOM_ID.fullmatch(self._id):
-            return bool(self._jobs) or any(r.status in _FINAL for r in self.results)
-        is_looked_up = self._pass and not self.shards_down
+            return bool(self._jobs) or any(
+                result.status in _FINAL for result in self.results
+            )
+        is_looked_up = self._pass > 0 and not self.shards_down
         has_any = self._jobs or self._results
         return bool(is_looked_up and has_any and _ENTRY_ID.fullmatch(self._id))

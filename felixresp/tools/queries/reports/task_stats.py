@@ -39,9 +39,10 @@ class Percentiles(NamedTuple):
 
 
 class TaskRow:
-    """Times are in ms. Without a queue, it has all tasks that did not fit.
+    """The statistics of one task.
 
-    Some figures are computed only when they are used: a page shows few of many rows.
+    Times are in ms. Without a queue, it has all tasks that did not fit. Some figures
+    are computed only when they are used: a page shows few of many rows.
     """
 
     def __init__(self, parts: Sequence[_Row], now: int) -> None:
@@ -67,7 +68,7 @@ class TaskRow:
 
     @property
     def reason(self) -> bytes:
-        """The commonest pattern: of the outage, if there is one."""
+        """Return the commonest pattern: of the outage, if there is one."""
         counts = [one for part in self._parts for one in part["reasons"]]
         return _reason(counts, self.outage)
 
@@ -82,7 +83,10 @@ class TaskRow:
     @property
     def mean_run_by_hour(self) -> dict[int, int]:
         run_ms = self._series("run-ms")
-        return {at: run_ms.get(at, 0) // n for at, n in self._series("runs").items()}
+        return {
+            hour: run_ms.get(hour, 0) // runs
+            for hour, runs in self._series("runs").items()
+        }
 
     @property
     def is_failing(self) -> bool:
@@ -90,7 +94,7 @@ class TaskRow:
 
     @property
     def is_cut(self) -> bool:
-        """Whether ``task`` is only the start of a long name."""
+        """Tell whether ``task`` is only the start of a long name."""
         return len(self.task) > NAME_BYTES
 
     def _asdict(self) -> dict[str, Any]:
@@ -121,7 +125,7 @@ class Tasks:
 
     @property
     def outages(self) -> Sequence[TaskRow]:
-        """The tasks that have or had one, worst first."""
+        """Return the tasks that have or had an outage, worst first."""
         return sorted([row for row in self.rows if row.outage], key=_harm, reverse=True)
 
 
@@ -153,14 +157,17 @@ def tasks_request(queue: bytes | None, *tasks: bytes) -> Sequence[Arg]:
 
 
 def failed_request(queue: bytes | None) -> Sequence[Arg]:
-    """For the names of the tasks that may be failing, or of all in ``queue`` that have
-    failed. Their rows take a second request, since shards without a failure have some
-    of the done jobs."""
+    """Build the request for the names of the tasks that may be failing, or of all in
+    ``queue`` that have failed.
+
+    Their rows take a second request, since shards without a failure have some of the
+    done jobs.
+    """
     return *tasks_request(queue), "FAILED" if queue else "FAILING"
 
 
 def failed_names(reply: Any) -> Sequence[bytes]:
-    """From the reply to FAILED or FAILING, as many as one request takes."""
+    """Read the names in a reply to FAILED or FAILING, as many as a request takes."""
     counts = Counter[bytes]()
     for name, failures in named(reply)["names"]:
         counts[name] += failures
@@ -168,7 +175,10 @@ def failed_names(reply: Any) -> Sequence[bytes]:
 
 
 def read_tasks(reply: Any, sort: str = "failing") -> Tasks:
-    """A router sends a task once for each shard that has some of its partitions."""
+    """Parse the reply of XTASKS into one row for each task.
+
+    A router sends a task once for each shard that has some of its partitions.
+    """
     found = named(reply)
     parts: dict[tuple[bytes, ...], list[_Row]] = {}
     for row in map(named, found["rows"]):
@@ -182,8 +192,9 @@ def read_tasks(reply: Any, sort: str = "failing") -> Tasks:
 def by_period(
     by_minute: Mapping[int, int], now: int, minutes: int, periods: int
 ) -> Sequence[int]:
-    """The sums of the last ``periods``, the current one included."""
-    sums, first = [0] * periods, now // MINUTE_MS // minutes + 1 - periods
+    """Return the sums of the last ``periods``, the current one included."""
+    sums = [0] * periods
+    first = now // MINUTE_MS // minutes + 1 - periods
     for minute, value in by_minute.items():
         if (at := minute // minutes - first) >= 0:
             sums[min(at, periods - 1)] += value
@@ -205,7 +216,7 @@ def _percentiles(histogram: Mapping[int, int]) -> Percentiles:
 
 
 def _percentile(histogram: Mapping[int, int], percent: int) -> int | None:
-    """The middle of the bucket that it falls in."""
+    """Return the middle of the bucket that the percentile falls in."""
     total = sum(histogram.values())
     for start, below in zip(histogram, accumulate(histogram.values()), strict=True):
         if 100 * below >= percent * total:
@@ -214,14 +225,22 @@ def _percentile(histogram: Mapping[int, int], percent: int) -> int | None:
 
 
 def _reason(counts: Sequence[tuple[int, bytes, int]], outage: Outage | None) -> bytes:
-    """Counts are by the hour. What an hour outside the outage has is subtracted, so
-    that the usual failures do not outnumber those of a short outage."""
-    inside, outside, hours = Counter[bytes](), Counter[bytes](), set()
+    """Return the commonest pattern of the outage, or of all failures.
+
+    Counts are by the hour. What an hour outside the outage has is subtracted, so that
+    the usual failures do not outnumber those of a short outage.
+    """
+    inside = Counter[bytes]()
+    outside = Counter[bytes]()
+    hours_inside = set()
+    hours_outside = set()
     for minute, pattern, failures in counts:
         start = minute * MINUTE_MS
-        is_inside = not outage or outage.since - HOUR_MS < start < outage.until
-        (inside if is_inside else outside)[pattern] += failures
-        hours.add((is_inside, minute))
-    hours_inside = sum(is_inside for is_inside, _ in hours)
-    weight = hours_inside / max(len(hours) - hours_inside, 1)
+        if not outage or outage.since - HOUR_MS < start < outage.until:
+            inside[pattern] += failures
+            hours_inside.add(minute)
+        else:
+            outside[pattern] += failures
+            hours_outside.add(minute)
+    weight = len(hours_inside) / max(len(hours_outside), 1)
     return max(inside, key=lambda one: inside[one] - weight * outside[one], default=b"")

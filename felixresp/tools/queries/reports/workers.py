@@ -53,8 +53,10 @@ class Roster:
 
 
 def read_roster(reply: Any, text: bytes = b"") -> Roster:
-    """Of the workers with ``text`` in their name."""
-    found, since, running = named(reply), dict[bytes, float](), 0
+    """Read the roster of the workers with ``text`` in their name."""
+    found = named(reply)
+    since = dict[bytes, float]()
+    running = 0
     for name, count, since_ms in found["workers"]:
         if text in name:
             since[name] = min(since.get(name, inf), since_ms if count else inf)
@@ -70,9 +72,9 @@ def narrow_roster(roster: Roster, workers: Sequence[Worker]) -> Roster:
     """Return the roster of only these workers, with their figures."""
     return replace(
         roster,
-        names=[one.name for one in workers],
-        busy=sum(one.running > 0 for one in workers),
-        running=sum(one.running for one in workers),
+        names=[worker.name for worker in workers],
+        busy=sum(worker.running > 0 for worker in workers),
+        running=sum(worker.running for worker in workers),
     )
 
 
@@ -86,7 +88,10 @@ def worker_requests(
 
 
 def read_workers(replies: Iterable[Any], jobs: int) -> list[Worker]:
-    """In the roster's order, by what they are running now."""
+    """Merge the replies of XWORKERS GET into one row for each worker.
+
+    They are in the roster's order, by what they are running now.
+    """
     found: dict[bytes, Worker] = {}
     for row in (row for reply in replies for row in named(reply)["workers"]):
         new = read_map(Worker, row)
@@ -101,5 +106,5 @@ def read_workers(replies: Iterable[Any], jobs: int) -> list[Worker]:
         )
     return sorted(
         found.values(),
-        key=lambda one: (one.jobs[0].since if one.jobs else inf, one.name),
+        key=lambda worker: (worker.jobs[0].since if worker.jobs else inf, worker.name),
     )
