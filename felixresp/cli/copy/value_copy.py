@@ -40,8 +40,9 @@ class _Value:
         expires = self.expire_ms >= 0
         if self.kind == _STRING:
             return "SET", key, self.data, *(("PXAT", self.expire_ms) if expires else ())
-        ttl = self.expire_ms if expires else 0
-        return "RESTORE", key, ttl, self.data, "REPLACE", *(("ABSTTL",) * expires)
+        if expires:
+            return "RESTORE", key, self.expire_ms, self.data, "REPLACE", "ABSTTL"
+        return "RESTORE", key, 0, self.data, "REPLACE"
 
 
 class ValueCopy:

@@ -43,7 +43,7 @@ def wait_for_kill(server: Client, change: JobChange) -> int:
     """Wait until the killed code has ended, or say why not. Return the exit status."""
     sys.stdout.flush()
     for error in set(change.kill_refusals):
-        print(not_killed(error and printable(error.encode())), file=sys.stderr)
+        print(not_killed(printable(error.encode()) if error else ""), file=sys.stderr)
     clock = SystemClock()
     deadline_ms = clock.now_ms() + WAIT_MS
     while jobs := server.run(change.still_running()):

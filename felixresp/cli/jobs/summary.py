@@ -69,18 +69,19 @@ def _run(server: Client, args: Namespace) -> int:
         Column("Task", is_name=True),
         Column("First due (UTC)" if args.state == "scheduled" else "Since (UTC)"),
     ]
-    if args.state == "retrying" or any(one.pattern for one in groups):
+    has_reasons = args.state == "retrying" or any(one.pattern for one in groups)
+    if has_reasons:
         columns += Column("Pattern", is_name=True), Column("Reason", is_name=True)
-    rows = [
-        [
-            number(one.count),
-            printable(one.task) or "-",
-            timestamp(one.first, queue.now) if one.first else "-",
-            one.pattern_id,
-            pattern_line(one) or "No reason given",
-        ][: len(columns)]
-        for one in groups
-    ]
+    rows = []
+    for group in groups:
+        row = [
+            number(group.count),
+            printable(group.task) or "-",
+            timestamp(group.first, queue.now) if group.first else "-",
+        ]
+        if has_reasons:
+            row += group.pattern_id, pattern_line(group) or "No reason given"
+        rows.append(row)
     print("", *Terminal().table(columns, rows), sep="\n")
     if others := summary.count - sum(one.count for one in groups):
         print(f"{number(others)} more are in other groups: filter with --text.")

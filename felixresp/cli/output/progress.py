@@ -66,7 +66,9 @@ class Report:
     def omitted(self) -> Iterator[str]:
         for what, names in self._omitted.items():
             listed = ", ".join(escaped(name).decode() for name in names[:_SHOWN_MAX])
-            yield f"{listed}{' and more' * (len(names) > _SHOWN_MAX)}: {what}"
+            if len(names) > _SHOWN_MAX:
+                listed += " and more"
+            yield f"{listed}: {what}"
 
     @property
     def skipped_count(self) -> int:

@@ -74,5 +74,6 @@ def _grow(args: Namespace) -> int:
     else:
         job = directory.grow(Path(args.store), args.count, say, force=args.force)
     asyncio.run(job)
-    say(f"the store has {args.count} shard{'s' * (args.count > 1)}")
+    noun = "shards" if args.count > 1 else "shard"
+    say(f"the store has {args.count} {noun}")
     return 0

@@ -168,4 +168,5 @@ def _warnings(
 
 
 def _shards(ids: Sequence[int]) -> str:
-    return f"shard{'s' * (len(ids) > 1)} {', '.join(map(str, ids))}"
+    noun = "shards" if len(ids) > 1 else "shard"
+    return f"{noun} {', '.join(map(str, ids))}"

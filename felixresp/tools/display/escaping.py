@@ -103,14 +103,16 @@ def json_lines(text: str) -> str | None:
     budget = _INDENT_BASE + _INDENT_PER_CHAR * len(text)
     for token in _JSON_TOKEN.findall(text):
         opened, closes = previous in ("{", "["), token in ("}", "]")
-        depth -= closes
+        if closes:
+            depth -= 1
         if previous == "," or opened != closes:
             lines.append("  " * depth)
             budget -= 2 * depth
             if budget < 0:
                 return None
         lines[-1] += f"{token} " if token == ":" else token
-        depth += token in ("{", "[")
+        if token in ("{", "["):
+            depth += 1
         previous = token
     return "\n".join(lines)
 

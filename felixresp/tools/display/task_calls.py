@@ -51,7 +51,9 @@ def _arguments(data: bytes, opening: str, closing: str) -> str:
 
 
 def _depth(tokens: Sequence[str]) -> int:
-    return sum((token in ("[", "{")) - (token in ("]", "}")) for token in tokens)
+    opened = tokens.count("[") + tokens.count("{")
+    closed = tokens.count("]") + tokens.count("}")
+    return opened - closed
 
 
 def _unescaped(token: str) -> str:

@@ -184,5 +184,5 @@ def _basic(header: str) -> tuple[str, str]:
 def _cookie_name(request: web.Request) -> str:
     """Return the cookie's name. It includes the port, because browsers share cookies
     between the ports of a host."""
-    socket = request.transport and request.transport.get_extra_info("sockname")
+    socket = request.transport.get_extra_info("sockname") if request.transport else None
     return f"felixresp-{socket[1]}" if socket else "felixresp"
