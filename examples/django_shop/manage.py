@@ -1,6 +1,6 @@
 """A Django project that writes invoices in the background.
 
-pip install '/path/to/felixresp[django]'
+FELIX_CORE=python pip install '/path/to/felixresp[django]'
 felixresp &
 python manage.py migrate
 python manage.py felixresp_worker &

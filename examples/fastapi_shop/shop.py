@@ -1,6 +1,6 @@
 """A FastAPI application that writes invoices in the background.
 
-pip install '/path/to/felixresp[tasks]' fastapi uvicorn
+FELIX_CORE=python pip install '/path/to/felixresp[tasks]' fastapi uvicorn
 felixresp &
 felixresp worker shop:tasks &
 uvicorn shop:api &

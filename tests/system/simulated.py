@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -81,17 +80,13 @@ class Simulated:
             return "".join(map(fetch, pages))
 
     def build(self, core: str, status: int = 0) -> str:
-        """What setup.py says when pip asks it to compile."""
-        for name in ("setup.py", "README.md"):
-            shutil.copy(ROOT / name, self.directory)
+        """What the build says when pip asks it to compile."""
         code = f"""
-import os, runpy, sys, types
+import os, pathlib
 os.environ["FELIX_CORE"] = {core!r}
-fake = types.ModuleType("setuptools")
-fake.Extension = fake.build_ext = object
-fake.setup = lambda ext_modules, **_: print("extensions:", ext_modules)
-sys.modules.update({{"setuptools": fake, "setuptools.command.build_ext": fake}})
-runpy.run_path("setup.py")
+from core_build.install import install_core
+files = install_core(pathlib.Path("wheel"))
+print("extensions:", [file for file in files if file.suffix != ".txt"])
 """
         return self.run("-c", code, status=status)
 
