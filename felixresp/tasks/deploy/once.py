@@ -19,6 +19,7 @@ def set_up(pool: ConnectionPool, queue: Queue) -> None:
 
 
 def replace_schedules(queue: Queue) -> RoundTrips[None]:
+    """Store the queue's schedules, and delete those that it does not declare."""
     if down := (yield from ask_down_shards()):
         text = "%s: any schedules that %s has there, in former partitions, stay"
         warn(text, down_text(down), queue.name)

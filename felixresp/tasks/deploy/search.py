@@ -39,7 +39,8 @@ class _Sample(NamedTuple):
 
 
 class Search:
-    """``own`` are the streams of the task's queue. Forbidden ones count as empty."""
+    """The search for one job. ``own`` are the streams of the task's queue. Forbidden
+    streams count as empty."""
 
     def __init__(self, task: Task[..., Any], job_id: str, own: list[str]) -> None:
         self._task, self._id, self._own = task, job_id, own
@@ -75,17 +76,20 @@ class Search:
         possible = [
             one for one in self._declared() if self._app.outbox and one in heads
         ]
-        for one in self._own if longer or unavailable or possible else ():
-            if self._holder(self._read([one], *near)):
-                return Found(one)
+        if longer or unavailable or possible:
+            for one in self._own:
+                if self._holder(self._read([one], *near)):
+                    return Found(one)
         likely = []
         for one in longer:
             samples = self._sample(one, exact, near)
             if any(self._holder({one: sample}) for sample in samples):
                 return Found(one)
             if not samples or _may_have_more(samples[0], _MANY):
-                possible += [] if one in possible else [one]
-                likely += [one] if self._is_likely(samples) else []
+                if one not in possible:
+                    possible.append(one)
+                if self._is_likely(samples):
+                    likely.append(one)
         return Found("", tuple(possible), tuple(likely), tuple(unavailable))
 
     def _sample(self, stream: str, *ranges: tuple[str, str, int]) -> list[_Sample]:
