@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from felixresp.client.round_trips import Command, fields_of
+from felixresp.client.round_trips import Command
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report
 from felixresp.job_format import GROUP
-from felixresp.tasks.execution import SHORT_RUN_S, release_cancelled
-from felixresp.tasks.worker.ipc import Assignment
+from felixresp.tasks.execution import Delivery, Settlement
+from felixresp.tasks.execution.run import SHORT_RUN_S
+from felixresp.tasks.worker.batch import Claim
 from felixresp.tasks.worker.options import log
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.tasks.worker.reports import Reports
-from felixresp.tasks.worker.settlements import Claim, Settlements
+from felixresp.tasks.worker.settlements import Settlements
 from felixresp.worker import CLAIM_MS, RENEW_S
 from felixresp.worker.client import (
     POLL_S,
@@ -30,8 +30,7 @@ from felixresp.worker.client import (
     is_full,
     is_syntax_error,
 )
-from felixresp.worker.consumer import POLL_GRACE_S, Consumer, Entry, nack_command
-from felixresp.worker.failures import Failure
+from felixresp.worker.consumer import POLL_GRACE_S, Consumer
 
 _RETRY_S = 1.0
 HEARTBEAT_S = 1.0  # The server writes only for about every ninth.
@@ -39,7 +38,7 @@ _POLL_OPTIONS = "EXPIRED", "CANCELLABLE"  # Since 0.4.0, and since 0.5.0.
 
 
 class Claims:
-    """Nothing here gives up during an outage."""
+    """Polls a stream, renews its claims and settles them. It outlasts any outage."""
 
     def __init__(
         self,
@@ -47,12 +46,10 @@ class Claims:
         client: Client,
         name: str,
         stream: str,
-        on_settled: Callable[[int, list[Assignment]], None],
+        on_settled: Callable[[int, list[Delivery]], None],
         *,
         on_cancels: Callable[[str, dict[str, int]], None],
     ) -> None:
-        """``on_settled`` gets a number of jobs, and those that are back already.
-        ``on_cancels`` is ``Pool.cancel``."""
         self.queue = reconcile_loop.queue
         self._reconcile_loop = reconcile_loop
         self._client = client
@@ -60,8 +57,9 @@ class Claims:
         self._consumer = Consumer(
             client, stream, GROUP, name, claim_ms=CLAIM_MS, set_up=self._set_up
         )
+        # It gets the number of settled jobs, and those of them that are back already.
         self._on_settled = on_settled
-        self._on_cancels = on_cancels
+        self._on_cancels = on_cancels  # See ``Pool.cancel``.
         self._has_polled = False
         self._last_error = ""
         self._poll_options: tuple[str, ...] = ()
@@ -85,11 +83,12 @@ class Claims:
             async with asyncio.timeout(POLL_S):
                 await self._has_released.wait()
 
-    async def poll(self, count: int, *, block: bool) -> list[Entry] | None:
+    async def poll(self, count: int, *, block: bool) -> list[Delivery] | None:
         """Return the jobs that this worker does not have yet, or None after an error.
         Raises ResponseError if the server refuses the very first poll."""
         self._acked.clear()
-        consumer, send = self._consumer, partial(self._send_poll, count)
+        consumer = self._consumer
+        send = partial(self._send_poll, count)
         wait = block and not self._settlements.expects_poll
         try:
             entries = await consumer.poll(count, block=wait, held=self._held, send=send)
@@ -107,10 +106,14 @@ class Claims:
             return None
         if entries is None:
             return None
-        self._has_polled, self._last_error = True, ""
-        # After a lost claim, the reply to the job's ack may overtake its redelivery.
-        acked = self._acked
-        fresh = [one for one in entries if one[0] not in acked and self._hold(one)]
+        self._has_polled = True
+        self._last_error = ""
+        fresh = []
+        for entry in entries:
+            job = Delivery.read(self.queue.name, self._stream, entry)
+            # After a lost claim, the reply to a job's ack may overtake its redelivery.
+            if job.entry_id not in self._acked and self._hold(job):
+                fresh.append(job)
         if self._lost_replies != self._client.lost_replies:
             self._lost_replies = self._client.lost_replies
             self._poll_options = _POLL_OPTIONS  # The server may have been upgraded.
@@ -118,23 +121,23 @@ class Claims:
                 await consumer.give_back_all_but(self._held)
         return fresh
 
-    def settle(
-        self, job: Assignment, commands: list[Command], report: Report | None = None
-    ) -> None:
-        claim = self._held[job.id]
-        claim.commands = commands
-        if report and time.monotonic() - job.since > SHORT_RUN_S:
-            self._tasks.create_task(self._settle_child(claim, report))
+    def settle(self, job: Delivery, settlement: Settlement, held_s: float = 0) -> None:
+        """Send a job's settlement, in the background. It had a slot for ``held_s``."""
+        claim = self._held[job.entry_id]
+        claim.has_ended = True
+        claim.settlement = settlement
+        if settlement.to_parent and held_s > SHORT_RUN_S:
+            self._tasks.create_task(self._send_after_heartbeat(claim))
         else:
-            self._send_outcome(claim, report)
+            self._send_settlement(claim)
 
-    def note_cancel(self, job: Assignment) -> None:
+    def note_cancel(self, job: Delivery) -> None:
         """Remember that the job is cancelled, and tell its parent at once."""
-        claim = self._held[job.id]
+        claim = self._held[job.entry_id]
         if claim.is_cancelled:
             return
         claim.is_cancelled = True
-        if parent := Parent.read(fields_of(job.entry[1]).get("parent", "")):
+        if parent := Parent.read(job.fields.get("parent", "")):
             report = Report(parent, error_record("the job was cancelled"))
             self._reports.add(report, lambda: None)
 
@@ -142,15 +145,6 @@ class Claims:
         """Renew the claims, and learn which jobs are cancelled."""
         if self._held:
             await self._renew(list(self._held.values()))
-
-    def nack(self, job: Assignment, *, has_begun: bool = False) -> Command:
-        """Give the job back. The attempt counts only if it has failed, and the delivery
-        counts for the rates only if the job has begun."""
-        if job.error is None:
-            count = ("RETRYCOUNT", job.attempt - 1) if has_begun else ()
-            return nack_command(self._stream, GROUP, "SILENT", job.receipt, *count)
-        reason = Failure(job.error).reason
-        return nack_command(self._stream, GROUP, "FAIL", job.receipt, "REASON", reason)
 
     async def run(self) -> None:
         """Send settlements and heartbeats, until this is cancelled."""
@@ -172,44 +166,46 @@ class Claims:
         self._poll_options = _POLL_OPTIONS
 
     async def _send_poll(self, count: int, commands: list[Command]) -> list[Any]:
-        """With the unsent outcomes, if the last poll was full."""
+        """Send a poll, with the unsent settlements if the last poll was full."""
         join, poll = commands
         created, reply = await self._settlements.send_before(
             [join, poll + self._poll_options]
         )
         self._settlements.expects_poll = isinstance(reply, list) and len(reply) == count
         if self._poll_options and is_syntax_error(reply):  # The server is older.
-            self._poll_options, reply = self._poll_options[:-1], []
+            self._poll_options = self._poll_options[:-1]
+            reply = []
         return [created, reply]
 
-    async def _settle_child(self, claim: Claim, report: Report) -> None:
-        """Ask first, so that the parent does not get the result of a cancelled job."""
+    async def _send_after_heartbeat(self, claim: Claim) -> None:
+        """Check for a cancel first, so that no parent gets a cancelled job's result."""
         await self._renew([claim])
-        self._send_outcome(claim, report)
+        self._send_settlement(claim)
 
-    def _send_outcome(self, claim: Claim, report: Report | None) -> None:
+    def _send_settlement(self, claim: Claim) -> None:
         if claim.is_cancelled:
-            # The result before it cannot replace CANCELLED.
-            claim.commands[-1] = release_cancelled(self._stream, claim.first.receipt)
-        if report and not claim.is_cancelled:
+            claim.settlement = claim.settlement.as_cancelled()
+        if report := claim.settlement.to_parent:
             self._reports.add(report, partial(self._settlements.add, claim))
         else:
             self._settlements.add(claim)
 
-    def _hold(self, entry: Entry) -> bool:
-        """Return whether the job is new. One that is running just has a new receipt."""
-        job = Assignment(self.queue.name, self._stream, entry)
-        claim = self._held.setdefault(entry[0], Claim(job, job))
-        claim.latest, claim.is_lost = job, False
-        return claim.first is job
+    def _hold(self, job: Delivery) -> bool:
+        """Note the claim on a job, and return whether the job is new to this worker."""
+        if claim := self._held.get(job.entry_id):  # It only has a new receipt.
+            claim.latest = job
+            claim.is_lost = False
+            return False
+        self._held[job.entry_id] = Claim(job, job)
+        return True
 
-    def _release(self, claims: list[Claim], redelivered: list[Assignment]) -> None:
+    def _release(self, claims: list[Claim], redelivered: list[Delivery]) -> None:
         for claim in claims:
-            del self._held[id_ := claim.first.id]
-            if claim.commands[-1][0] == "XACK":
-                self._acked.add(id_)
+            del self._held[claim.first.entry_id]
+            if claim.settlement.mode == "ACK":
+                self._acked.add(claim.first.entry_id)
         for job in redelivered:
-            self._hold(job.entry)
+            self._hold(job)
         self._has_released.set()
         self._on_settled(len(claims), redelivered)
 
@@ -223,9 +219,9 @@ class Claims:
             return
         cancels = {}
         for claim, job, reply in zip(claims, jobs, replies, strict=True):
-            if reply < 0 and job.id in self._held:
+            if reply < 0 and job.entry_id in self._held:
                 self.note_cancel(job)
-                cancels[job.id] = reply
+                cancels[job.entry_id] = reply
             elif reply == 0:  # Or a process has suspended the job, and will say so.
                 loop = asyncio.get_running_loop()
                 loop.call_later(_RETRY_S, self._warn_if_lost, claim, job)
@@ -244,8 +240,8 @@ class Claims:
         self._heartbeat_s = HEARTBEAT_S
         return replies
 
-    def _warn_if_lost(self, claim: Claim, job: Assignment) -> None:
-        if not (claim.commands or claim.is_lost) and claim.latest is job:
+    def _warn_if_lost(self, claim: Claim, job: Delivery) -> None:
+        if not (claim.has_ended or claim.is_lost) and claim.latest is job:
             claim.is_lost = True
             text = "the claim on %s %s is lost: another worker may run the job too"
-            log.warning(text, self._stream, job.id)
+            log.warning(text, self._stream, job.entry_id)

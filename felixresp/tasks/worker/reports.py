@@ -19,11 +19,12 @@ _Unsent = list[tuple[Report, Callable[[], None]]]
 
 _LARGE = 2**18  # Characters in one request.
 _TRIES = 5  # Hang-ups of a server that answers other requests.
+_FIRST_PAUSE_S = 0.1
 _PAUSE_MAX_S = 5.0
 
 
 class Reports:
-    """Each stream of parents has its own task, so that one shard holds up no other."""
+    """Sends reports, with a task for each stream, so one shard holds up no other."""
 
     def __init__(self, client: Client, tasks: asyncio.TaskGroup) -> None:
         self._client = client
@@ -38,10 +39,11 @@ class Reports:
         self._unsent[stream].append((report, then))
 
     async def _serve(self, stream: str) -> None:
-        """What finishes during one round trip goes out together in the next."""
+        """Send a stream's reports: what ends during a round trip goes in the next."""
         while batch := self._unsent[stream]:
             self._unsent[stream] = []
-            reports, is_sent = [report for report, _ in batch], False
+            reports = [report for report, _ in batch]
+            is_sent = False
             if sum(len(report.record) for report in reports) < _LARGE:
                 with suppress(RedisError, OSError):
                     await self._send(reports)
@@ -57,9 +59,14 @@ class Reports:
         await arun_trips(send_reports(reports), send)
 
     async def _send_alone(self, report: Report) -> None:
-        """Outlast an outage and a full server. After any other failure the parent will
-        find that its child is gone, and look for the result."""
-        parent, tries, pause_s = report.parent, 0, 0.1
+        """Send one report, retrying through an outage and while the server is full.
+
+        After any other failure the parent will find that its child is gone, and look
+        for the result.
+        """
+        parent = report.parent
+        tries = 0
+        pause_s = _FIRST_PAUSE_S
         while True:
             try:
                 return await self._send([report])
@@ -74,7 +81,7 @@ class Reports:
             if tries >= _TRIES:
                 text = "cannot report to the parent %r in %r: %s"
                 return log.error(text, parent.job_id, parent.stream, failure)
-            if pause_s == 0.1 and is_full(failure):
+            if pause_s == _FIRST_PAUSE_S and is_full(failure):
                 text = "finished children wait until the server takes their results: %s"
                 log.warning(text, failure)
             await asyncio.sleep(pause_s)

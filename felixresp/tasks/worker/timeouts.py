@@ -22,7 +22,7 @@ from traceback import StackSummary, format_stack
 from typing import Any
 
 from felixresp.system.memory import resident_bytes
-from felixresp.tasks.execution import Run, Settlement
+from felixresp.tasks.execution import Ending, Run
 from felixresp.tasks.worker.ipc import (
     FROZEN_S,
     KILLED,
@@ -46,7 +46,7 @@ class _Timer:
     due: float
     thread: int
     task: asyncio.Task[Any] | None = None
-    coroutine: Coroutine[Any, Any, Settlement] | None = None
+    coroutine: Coroutine[Any, Any, Ending] | None = None
     alarms: int = 0  # How often it has come due.
     is_cut_short: bool = False  # Its process will be killed after the other jobs.
 
@@ -60,8 +60,11 @@ def _current_run() -> Run | None:
 
 
 class Watchdog:
-    """An ``async`` task is cancelled. If it then blocks the loop, a signal interrupts
-    it; if it goes on awaiting, it is abandoned: never resumed again."""
+    """Times the jobs of a process, and ends those that are overdue.
+
+    An ``async`` task is cancelled. If it then blocks the loop, a signal interrupts
+    it; if it goes on awaiting, it is abandoned: never resumed again.
+    """
 
     def __init__(
         self,
@@ -89,7 +92,7 @@ class Watchdog:
         """Count a plain job before its thread has started it."""
         self._timers[slot] = _Timer(slot, run, due=math.inf, thread=0)
 
-    def call(self, slot: int, run: Run) -> Settlement:
+    def call(self, slot: int, run: Run) -> Ending:
         self._start(slot, run)
         run.on_inner_loop = self._track_inner_loop
         try:
@@ -98,10 +101,12 @@ class Watchdog:
             del self._timers[slot]
 
     @types.coroutine
-    def acall(self, slot: int, run: Run) -> Generator[Any, Any, Settlement | None]:
+    def acall(self, slot: int, run: Run) -> Generator[Any, Any, Ending | None]:
         """Await the job, and show when it has the loop. None if it was abandoned."""
-        timer, has_loop = self._start(slot, run), self._activity.has_loop
-        timer.task, timer.coroutine = asyncio.current_task(), run.acall()
+        timer = self._start(slot, run)
+        has_loop = self._activity.has_loop
+        timer.task = asyncio.current_task()
+        timer.coroutine = run.acall()
         _own_timer.set(timer)
         resume: Callable[[Any], Any] = timer.coroutine.send
         value = None
@@ -115,8 +120,8 @@ class Watchdog:
                 except BaseException as error:
                     resume, value = timer.coroutine.throw, error
         except StopIteration as end:
-            settlement: Settlement = end.value
-            return settlement
+            ending: Ending = end.value
+            return ending
         finally:
             has_loop[slot] = 0
             self._timers.pop(slot, None)
@@ -141,8 +146,9 @@ class Watchdog:
         self._winding_down.remove(slot)
 
     async def cancel_jobs(self) -> None:
-        """At the end of a drain."""
-        slots, end = set(), time.monotonic() + CLEANUP_S
+        """Cancel ``async`` jobs at the end of a drain, and let them clean up."""
+        slots = set()
+        end = time.monotonic() + CLEANUP_S
         for timer in self._timers.copy().values():
             if task := timer.task or timer.run.inner:
                 slots.add(timer.slot)
@@ -153,7 +159,7 @@ class Watchdog:
             await asyncio.sleep(_TICK_S / 10)
 
     def watch(self) -> None:
-        """Runs in a thread of its own, for as long as the process lives."""
+        """Check the timers for as long as the process lives. This needs a thread."""
         activity = self._activity
         while True:
             self._loop_ran.clear()
@@ -163,20 +169,24 @@ class Watchdog:
                 return
             time.sleep(_TICK_S)
             now = time.monotonic()
-            passed_s, activity.tick[0] = now - activity.tick[0], now
-            if now % 1 < passed_s:
+            passed_s = now - activity.tick[0]
+            activity.tick[0] = now
+            if now % 1 < passed_s:  # Once a second.
                 activity.resident[0] = resident_bytes()[0]
             timers = list(self._timers.copy().values())
             self._postpone(timers, now, passed_s)
             for timer in timers:
                 self._note_cancel(timer, now)
                 if timer.due <= now:
-                    timer.alarms, timer.due = timer.alarms + 1, now + CLEANUP_S
+                    timer.alarms += 1
+                    timer.due = now + CLEANUP_S
                     self._end(timer)
 
     def _start(self, slot: int, run: Run) -> _Timer:
-        now, timeout_s = time.monotonic(), run.timeout or math.inf
-        self._activity.timeout[slot], self._activity.began[slot] = timeout_s, now
+        now = time.monotonic()
+        timeout_s = run.timeout or math.inf
+        self._activity.timeout[slot] = timeout_s
+        self._activity.began[slot] = now
         timer = _Timer(slot, run, now + timeout_s, threading.get_ident())
         self._timers[slot] = timer
         return timer
@@ -202,7 +212,8 @@ class Watchdog:
             return
         timer.run.knows_of_cancel = True
         if cancel == KILLED and not timer.alarms:
-            timer.run.is_killed, timer.due = True, now
+            timer.run.is_killed = True
+            timer.due = now
 
     def _end(self, timer: _Timer) -> None:
         timer.run.is_timed_out = timer.run.steps.is_timed_out = True
@@ -247,7 +258,8 @@ class Watchdog:
         self._report(Overdue(timer.slot, stack, is_abandoned=True))
 
     def _interrupt(self, *_: object) -> None:
-        """A signal handler runs in the context of the code that blocks the loop."""
+        """Raise CancelledError in the job that blocks the loop, if it is overdue."""
+        # A signal handler runs in the context of the code that it interrupts.
         blocker = _own_timer.get(None)
         if blocker and blocker.alarms:
             raise asyncio.CancelledError
@@ -256,7 +268,7 @@ class Watchdog:
 
 
 def _job_in(loop: asyncio.AbstractEventLoop) -> _Timer | None:
-    """The job that the loop is running, also in a task that the job has created."""
+    """Return the job that the loop is running, also in a task of the job's own."""
     task: Any = asyncio.current_task(loop)
     has_getter = hasattr(task, "get_context")  # From Python 3.12 on.
     for part in [task.get_context()] if has_getter else gc.get_referents(task):

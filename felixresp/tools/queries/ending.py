@@ -12,7 +12,14 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import RoundTrips, fields_of
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report, send_reports
-from felixresp.job_format import GROUP, RESULT_TTL_S, job_id_of, store_failure
+from felixresp.job_format import (
+    GROUP,
+    RESULT_TTL_S,
+    failed_result,
+    job_id_of,
+    result_key,
+    store,
+)
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 _NO_ROOM = "the server is near maxmemory or out of disk space"
@@ -79,7 +86,8 @@ class Ending:
         reports = []
         for job in tasks:
             reason = as_bytes(job.reason).decode(errors="replace")
-            stores += store_failure(as_text(key), job.job_id, ttl_s, reason)
+            own_key = result_key(as_text(key), job.job_id)
+            stores += store(failed_result(own_key, ttl_s, reason))
             if (text := job.fields.get("parent")) and (parent := Parent.read(text)):
                 reports.append(Report(parent, error_record(reason)))
         for reply in (yield stores):

@@ -11,6 +11,7 @@ from felixresp.tasks import App, TaskContext, current_job
 from felixresp.tasks.execution import Delivery, Run
 from tests.support.replies import as_dict
 from tests.support.waiting import until
+from tests.tasks.runs import settle
 
 EACH_SECOND, YEARLY = "* * * * * *", "0 3 1 1 *"
 
@@ -50,10 +51,10 @@ def test_runs_neither_overlap_nor_pile_up_while_one_runs_or_is_retried(app, clie
     let_times_pass(app, 2)
     assert (poll(app, block=0), client.xlen("default")) == ([], 2)
 
-    app.server.send(first.call().commands)  # It fails, and waits for its retry.
+    settle(first, first.call())  # It fails, and waits for its retry.
     (retry,) = poll(app)
     assert (retry.delivery.attempt, client.xlen("default")) == (2, 2)
-    app.server.send(retry.call().commands)
+    settle(retry, retry.call())
     (second,) = poll(app)
     second.call()
     assert times[0] == times[1] < times[2]

@@ -16,6 +16,7 @@ from felixresp.tasks import Retry, current_job
 from felixresp.tasks.errors import WorkerLost
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.sentry import instrument
+from tests.tasks.runs import settle
 
 tenant = ContextVar("tenant", default="")
 
@@ -144,10 +145,10 @@ def test_a_job_that_fails_just_after_its_cancel_runs_no_hook(app, client, functi
     run = Run(app, Delivery.read("default", "default", entry), Event(), WorkerLost())
     app.server.call("XDELEX", "default", "DELREF", "IDS", 1, entry[0])
 
-    settlement = asyncio.run(run.acall()) if run.is_async else run.call()
-    app.server.send(settlement.commands)
+    ending = asyncio.run(run.acall()) if run.is_async else run.call()
+    settle(run, ending)
 
-    assert (settlement.outcome, failures) == ("cancelled", [])
+    assert (ending.outcome, failures) == ("cancelled", [])
     (result,) = client.keys("*:result:*")
     assert 0 < client.ttl(result) <= 60
 
@@ -159,7 +160,7 @@ def test_a_cancelled_run_applies_a_longer_result_ttl(app, client):
     run = Run(app, Delivery.read("default", "default", entry), Event(), WorkerLost())
     run_trips(cancel(("default", entry[0]), 3600), app.server.send)
 
-    app.server.send(run.call().commands)
+    settle(run, run.call())
 
     (result,) = client.keys("*:result:*")
     assert client.ttl(result) > 3600

@@ -13,6 +13,7 @@ from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from tests.support.replies import as_dict
 from tests.support.waiting import until
+from tests.tasks.runs import settle
 
 
 def fail():
@@ -90,7 +91,7 @@ def test_a_retry_of_days_is_not_cut_short(app):
 
     later.enqueue()
     run = poll(app)
-    app.server.send(run.call().commands)
+    settle(run, run.call())
 
     enqueued_ms = int(run.delivery.entry_id.split("-")[0])
     assert explain(app, run)["until"] - enqueued_ms > 2.9 * 86_400_000
@@ -116,11 +117,11 @@ def test_a_job_of_an_unknown_task_waits_without_using_an_attempt(app, client):
     app.set_up("default")
     client.xadd("default", {"task": "new"})
     run = poll(app)
-    app.server.send(run.refusal.commands)
+    settle(run, run.refusal)
     app.task(name="new", max_attempts=1)(lambda: None)
 
     assert run.refusal.outcome == "postponed"
-    assert run.refusal.delay_s > 0
+    assert run.refusal.settlement.delay_s > 0
     again = until(lambda: poll(app))
     assert (again.refusal, again.delivery.attempt) == (None, 1)
 

@@ -29,6 +29,7 @@ from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.sentry import instrument
 from tests.docs.rules import Rule, signed_in
 from tests.support.waiting import until
+from tests.tasks.runs import settle
 
 from .django_project import (
     add,
@@ -172,10 +173,11 @@ def test_a_job_that_was_killed_at_its_timeout_has_failed(app, client, sent):
         (entry,) = app.server.call("XPOLL", "default", "workers", "w", "BLOCK", 20_000)
         delivery = Delivery.read("default", "default", entry)
         run = Run(app, delivery, Event(), TaskTimeout("after 1 s"))
-        settlement = run.call()
-        if settlement.outcome == "retry":
-            app.server.call(*run.nack("FAIL", settlement.failure, delay_s=0))
-    app.server.send(settlement.commands)
+        ending = run.call()
+        if ending.outcome == "retry":
+            ending.settlement.delay_s = 0
+            settle(run, ending)
+    settle(run, ending)
     result.refresh()
 
     assert (result.status, result.errors[-1].exception_class) == ("FAILED", TaskTimeout)
@@ -190,7 +192,7 @@ def test_the_record_of_a_cancelled_job_expires_with_its_result(app, client):  # 
 
 
 def test_a_job_that_ends_just_after_its_cancel_has_not_finished(app, sent, monkeypatch):
-    monkeypatch.setattr("felixresp.tasks.execution.SHORT_RUN_S", -1)
+    monkeypatch.setattr("felixresp.tasks.execution.run.SHORT_RUN_S", -1)
     result = add.enqueue(1)
     (entry,) = app.server.call("XPOLL", "default", "workers", "w", "CANCELLABLE")
     assert add.get_job(result.id).cancel(any_state=True)
@@ -217,7 +219,7 @@ def test_an_async_task_is_cancelled_at_its_timeout(app):
 
 
 def test_an_outage_costs_a_job_no_attempt_and_no_time(app, monkeypatch):
-    monkeypatch.setattr("felixresp.tasks.execution.SHORT_RUN_S", float("inf"))
+    monkeypatch.setattr("felixresp.tasks.execution.run.SHORT_RUN_S", float("inf"))
     add.enqueue(1)
     (entry,) = app.server.call("XPOLL", "default", "workers", "w")
     run = Run(app, Delivery.read("default", "default", entry), Event())

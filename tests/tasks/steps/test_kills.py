@@ -61,10 +61,10 @@ class Night:
     def _run(self, job):
         send, self.is_watched = self.app.server.send, True
         try:
-            settlement = Run(self.app, job, Event()).call()
+            settlement = Run(self.app, job, Event()).call().settlement
             if settlement.to_parent:
                 run_trips(send_reports([settlement.to_parent]), send)
-            send([("MULTI",), *settlement.commands, ("EXEC",)])
+            send([("MULTI",), *settlement.commands(job), ("EXEC",)])
         except Killed:  # Its claim expires.
             self.is_watched = False
             nack = "XNACK", job.stream, "workers", "SILENT", "IDS", 1, job.receipt

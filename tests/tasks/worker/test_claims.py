@@ -25,7 +25,7 @@ def test_keys_hold_in_a_stream_that_another_producer_has_recreated(app, client):
         first, _ = (client.xadd("mail", {"task": "a", "key": "ann"}) for _ in "12")
         polls = [await claims.poll(10, block=False) for _ in range(3)]
         await pool.close()
-        assert [entry[0] for entries in polls for entry in entries] == [first]
+        assert [job.entry_id for jobs in polls for job in jobs] == [first]
 
     asyncio.run(main())
 

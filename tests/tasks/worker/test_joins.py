@@ -13,7 +13,7 @@ from felixresp.client.round_trips import fields_of
 from felixresp.client.step_format import Parent
 from felixresp.client.waking import Report
 from felixresp.tasks import connection, current_job
-from felixresp.tasks.execution import Delivery, Run
+from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.steps import memory
 from tests.support.waiting import WAIT_S
 from tests.tasks.worker import sample
@@ -48,9 +48,9 @@ def fill(client):
 
 
 def report(claims, job, parent_stream, size=1):
-    parent = Parent(parent_stream, "p", "1-0", "join", int(job.id[2:]), 9)
+    parent = Parent(parent_stream, "p", "1-0", "join", int(job.entry_id[2:]), 9)
     record = f'{{"return_value":"{"x" * size}"}}'
-    claims.settle(job, [("XACK", "default", "workers", job.id)], Report(parent, record))
+    claims.settle(job, Settlement("ACK", to_parent=Report(parent, record)))
 
 
 def test_a_child_is_not_acked_before_a_full_server_has_its_report(

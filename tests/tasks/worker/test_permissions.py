@@ -124,6 +124,7 @@ def named_in_the_library(known):
     package = ROOT / "felixresp"
     files = {*package.glob("tasks/**/*.py"), package / "worker" / "consumer.py"}
     files |= {package / "client" / name for name in ("cancelling.py", "waking.py")}
+    files.add(package / "job_format.py")
     for file in files - {package / "tasks" / "taskiq.py"}:
         for node in ast.walk(ast.parse(file.read_text())):
             parts = (

@@ -7,10 +7,10 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from felixresp.job_format import store_success
+from felixresp.job_format import result_key, successful_result
 from felixresp.tasks import JobFailed
+from felixresp.tasks.execution import Settlement
 from felixresp.tasks.worker.claims import Claims
-from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client
 from tests.support.waiting import WAIT_S
@@ -43,8 +43,7 @@ async def holding(app, count):
     running = asyncio.create_task(claims.run())
     try:
         async with asyncio.timeout(WAIT_S):
-            entries = await claims.poll(count, block=False)
-            yield pool, claims, [Assignment("default", "default", e) for e in entries]
+            yield pool, claims, await claims.poll(count, block=False)
     finally:
         running.cancel()
         await pool.close()
@@ -52,8 +51,9 @@ async def holding(app, count):
 
 def succeed(claims, job, size, ttl_s=60):
     text = f'"{"x" * size}"'
-    result = store_success("default", job.id, ttl_s, text, job.id)
-    claims.settle(job, [*result, ("XACK", "default", "workers", job.id)])
+    key = result_key("default", job.job_id)
+    result = successful_result(key, ttl_s, text, job.entry_id)
+    claims.settle(job, Settlement("ACK", result))
 
 
 async def all_settled(claims):
@@ -70,7 +70,7 @@ def test_only_a_result_above_the_servers_limits_fails(app, client, with_poll):
     async def main():
         async with holding(app, 11) as (_, claims, jobs):
             for job in jobs:
-                succeed(claims, job, 2 * MIB if job.id == "1-0" else MIB // 5)
+                succeed(claims, job, 2 * MIB if job.entry_id == "1-0" else MIB // 5)
             if with_poll:
                 assert await claims.poll(1, block=False) == []
             await all_settled(claims)
@@ -114,7 +114,7 @@ def test_a_redelivery_that_the_ack_overtakes_does_not_start(app, client, monkeyp
             async def answer_late(commands, grace_s):
                 monkeypatch.setattr(pool, "send", send)
                 replies = await send(commands, grace_s=grace_s)
-                assert replies[-1][0][0] == job.id
+                assert replies[-1][0][0] == job.entry_id
                 succeed(claims, job, 1)
                 await all_settled(claims)
                 return replies

@@ -31,7 +31,7 @@ from felixresp.client.waking import send_reports
 from felixresp.job_format import GROUP
 from felixresp.tasks import App, ChildFailed, Retry, connection, current_job
 from felixresp.tasks.errors import WorkerLost
-from felixresp.tasks.execution import Delivery, Run, Settlement
+from felixresp.tasks.execution import Delivery, Ending, Run, Settlement
 from tests.tasks.steps.conftest import Queues
 from tests.tasks.steps.model.generator import HOUR_S, Program
 from tests.tasks.steps.model.history import (
@@ -260,20 +260,20 @@ class Driver:
         process = self._process = _Process(job)
         is_dead = False
         with suppress(_ProcessGone):
-            settlement = asyncio.run(run.acall()) if run.is_async else run.call()
+            ending = asyncio.run(run.acall()) if run.is_async else run.call()
             if not process.is_killed:
-                is_dead = settlement.outcome == "dead"
-                self._record(job, run, settlement)
-                self._settle(settlement)
-                self._follow_up(job, settlement)
+                is_dead = ending.outcome == "dead"
+                self._record(job, run, ending)
+                self._settle(delivery, ending.settlement)
+                self._follow_up(job, ending)
         self._process = None
         if process.is_killed:
             self._later.append(partial(self._expire, delivery, uses_attempt=is_dead))
 
-    def _record(self, job: str, run: Run, settlement: Settlement) -> None:
-        failure, wait = settlement.failure, settlement.wait
+    def _record(self, job: str, run: Run, ending: Ending) -> None:
+        failure, wait = ending.failure, ending.wait
         if failure and not isinstance(failure.error, WorkerLost):
-            error, is_dead = type(failure.error).__name__, settlement.outcome == "dead"
+            error, is_dead = type(failure.error).__name__, ending.outcome == "dead"
             self.history.append(Failed(job, error, run.delivery.attempt, is_dead))
         elif wait and (name := _WAIT_NAME.search(wait.reason)):
             self.history.append(Waiting(f"{job}/{name[0]}"))
@@ -283,18 +283,18 @@ class Driver:
             if "a failed child runs again" in wait.reason:  # This join polls.
                 self._later.append(partial(self._wake, run.delivery))
 
-    def _follow_up(self, job: str, settlement: Settlement) -> None:
-        if settlement.outcome == "done":
+    def _follow_up(self, job: str, ending: Ending) -> None:
+        if ending.outcome == "done":
             self.history.append(Done(job))
-        elif settlement.outcome == "dead" and self._is_hasty and job != ROOT:
+        elif ending.outcome == "dead" and self._is_hasty and job != ROOT:
             self._later.append(partial(self._redrive_if_awaited, job))
 
-    def _settle(self, settlement: Settlement) -> None:
+    def _settle(self, delivery: Delivery, settlement: Settlement) -> None:
         send = self._app.server.send
         if settlement.to_parent:
             run_trips(send_reports([settlement.to_parent]), send)
             self._maybe_fault("after its report to the parent", weight=10)
-        raise_first_error(send([("MULTI",), *settlement.commands, ("EXEC",)]))
+        raise_first_error(send([("MULTI",), *settlement.commands(delivery), ("EXEC",)]))
 
     # --- the clock
 

@@ -1,0 +1,148 @@
+"""Turn the settlements of several jobs into one request, and read its replies."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
+
+from felixresp.client.round_trips import Command
+from felixresp.job_format import failed_result
+from felixresp.tasks.errors import SerializationError
+from felixresp.tasks.execution import Delivery, Settlement
+from felixresp.tasks.execution.settlement import ack_command
+from felixresp.tasks.worker.options import log
+from felixresp.worker.failures import Failure
+
+_LARGE = 2**18  # Characters. A server may close the connection for 1 MiB.
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class Claim:
+    """A job that the worker has. If its claim was lost, a poll may bring it again."""
+
+    first: Delivery
+    latest: Delivery
+    is_lost: bool = False
+    is_cancelled: bool = False
+    has_ended: bool = False
+    settlement: Settlement = field(init=False)  # Once it has ended.
+
+    @property
+    def has_large_result(self) -> bool:
+        result = self.settlement.result
+        return result is not None and len(result.record) > _LARGE
+
+    def nack(self) -> Command:
+        """Return the nack for the latest delivery. Only the first was an attempt."""
+        settlement = self.settlement
+        if self.latest is not self.first and settlement.retry_count is None:
+            attempts = self.first.attempt
+            if settlement.mode == "SILENT":
+                attempts -= 1
+            settlement = replace(settlement, retry_count=attempts)
+        return settlement.ack_or_nack(self.latest)
+
+    def give_up_result(self) -> None:
+        """Make the job a dead letter, as for any result that cannot be sent."""
+        job, result = self.first, self.settlement.result
+        assert result is not None
+        text = (
+            f"the server hangs up on a result of {len(result.record)} characters:"
+            " return less, or raise proto-max-bulk-len and client-query-buffer-limit"
+        )
+        log.error("%s %s is a dead letter: %s", job.stream, job.entry_id, text)
+        failure = Failure(SerializationError(text))
+        self.settlement = Settlement(
+            "FATAL",
+            failed_result(result.key, result.ttl_s, failure.summary),
+            reason=failure.reason,
+            extra_commands=self.settlement.extra_commands,
+        )
+
+
+class SentNack(NamedTuple):
+    claim: Claim
+    delivery: Delivery  # The claim's latest when the nack was built.
+    has_worked: bool
+
+
+@dataclass(slots=True)
+class Answer:
+    """What the server has done with a batch."""
+
+    acked: list[Claim] = field(default_factory=list)
+    nacks: list[SentNack] = field(default_factory=list)
+    refused: list[Claim] = field(default_factory=list)  # Their transaction has failed.
+    # Entry IDs. After a lost claim, another worker may have given up on a finished job.
+    maybe_dead: list[str] = field(default_factory=list)
+
+
+class Batch:
+    """The commands that settle some jobs of one stream.
+
+    Jobs that write something, such as a result, come last and in one transaction. So a
+    server that refuses writes still takes the acks and nacks of the others.
+    """
+
+    def __init__(self, stream: str, claims: list[Claim]) -> None:
+        self.claims = claims
+        extra_commands: list[Command] = []
+        writes: list[Command] = []
+        with_writes = []
+        without_writes = []
+        for claim in claims:
+            extra_commands += claim.settlement.extra_commands
+            if own_writes := claim.settlement.writes():
+                writes += own_writes
+                with_writes.append(claim)
+            else:
+                without_writes.append(claim)
+        self._plain = _Part(stream, extra_commands, without_writes)
+        self._transaction: _Part | None = None
+        self.commands = self._plain.commands.copy()
+        if with_writes:
+            self._transaction = _Part(stream, writes, with_writes)
+            self.commands += [("MULTI",), *self._transaction.commands, ("EXEC",)]
+
+    def read(self, replies: list[Any]) -> Answer:
+        """Sort the claims by the replies to ``commands``."""
+        answer = Answer()
+        self._plain.read(replies, answer)
+        if self._transaction:
+            exec_reply = replies[-1]
+            if isinstance(exec_reply, list):
+                self._transaction.read(exec_reply, answer)
+            else:
+                answer.refused = self._transaction.claims
+        return answer
+
+
+class _Part:
+    """Some commands, then a nack for each job that needs one, then a single ack."""
+
+    def __init__(self, stream: str, before: list[Command], claims: list[Claim]) -> None:
+        self.claims = claims
+        self.commands = before.copy()
+        self._commands_before = len(before)
+        self._acked: list[Claim] = []
+        self._nacked: dict[Claim, Delivery] = {}
+        for claim in claims:
+            if claim.settlement.mode == "ACK":
+                self._acked.append(claim)
+            else:
+                self._nacked[claim] = claim.latest
+                self.commands.append(claim.nack())
+        self._acked_ids = [claim.first.entry_id for claim in self._acked]
+        if self._acked:
+            self.commands.append(ack_command(stream, self._acked_ids))
+
+    def read(self, replies: list[Any], answer: Answer) -> None:
+        """Add the claims to the answer."""
+        counts = iter(replies[self._commands_before :])
+        for claim, delivery in self._nacked.items():
+            answer.nacks.append(SentNack(claim, delivery, has_worked=next(counts) == 1))
+        if self._acked:
+            answer.acked += self._acked
+            count = next(counts)
+            if isinstance(count, int) and count < len(self._acked):
+                answer.maybe_dead += self._acked_ids
