@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from felixresp.tasks import App, JobFailed, current_job
-from felixresp.tasks.worker.timeouts import CLEANUP_S
+from felixresp.tasks.worker.child.timeouts import CLEANUP_S
 from tests.tasks.worker import sample
 
 app = App()

@@ -20,7 +20,7 @@ def log_end(run: Run, ending: Ending, took_s: float | None) -> None:
     failure = ending.failure
     if failure is None:
         why = f": {_printable(str(ending.wait))}" if ending.wait else ""
-        log.info("%s %s%s%s", _label(run), ending.outcome, took, why)
+        _info("%s %s%s%s", _label(run), ending.outcome, took, why)
         return
     delay_s = ending.settlement.delay_s or 0
     level, what = {
@@ -33,6 +33,16 @@ def log_end(run: Run, ending: Ending, took_s: float | None) -> None:
     trace = (type(error), error, error.__traceback__) if failure.has_trace else None
     summary = _printable(failure.summary)
     log.log(level, "%s %s: %s", _label(run), what, summary, exc_info=trace)
+
+
+def _info(text: str, *values: str) -> None:
+    """Log as ``log.info`` does, but without searching the stack for the caller."""
+    if log.isEnabledFor(logging.INFO):
+        log.handle(
+            log.makeRecord(
+                log.name, logging.INFO, __file__, 0, text, values, None, "log_end"
+            )
+        )
 
 
 def _label(run: Run) -> str:
