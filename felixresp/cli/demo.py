@@ -24,6 +24,7 @@ from felixresp.system.interpreter import module_command
 from felixresp.tools.queries.connection import Client, checked, packed
 
 VISIBILITY_MS = 1200
+POISON_VISIBILITY_MS = 300  # That job is never acknowledged, so no ack can be late.
 ATTEMPTS_MAX = 3
 ORDERS = 6
 STEP_MAX_S = 15.0  # Far longer than any step takes; keeps the demo from hanging.
@@ -143,6 +144,8 @@ def _kill_a_worker(timeline: Timeline, call: Call, alice: int) -> None:
 
 def _dead_letter_a_job(timeline: Timeline, call: Call) -> str:
     timeline.log(f"The producer enqueues a poison job; max-attempts is {ATTEMPTS_MAX}")
+    _set_visibility_timeout(call, POISON_VISIBILITY_MS)
+    timeline.log(f"Visibility timeout for this job: {POISON_VISIBILITY_MS} ms")
     poison = text(call("XADD", STREAM, "*", "order", "poison"))
     timeline.check("bob", "failed", [poison] * ATTEMPTS_MAX)
     pause = threading.Event()
@@ -156,9 +159,14 @@ def _dead_letter_a_job(timeline: Timeline, call: Call) -> str:
     expect("dead letters", [letter.get("id") for letter in letters], [poison])
     expect("the cause", letters[0].get("cause"), "attempts")
     expect("the attempts", letters[0].get("attempts"), str(ATTEMPTS_MAX))
+    _set_visibility_timeout(call, VISIBILITY_MS)
     after = text(call("XADD", STREAM, "*", "order", "the next one"))
     timeline.check("bob", "acknowledged", [after])
     return poison
+
+
+def _set_visibility_timeout(call: Call, ms: int) -> None:
+    call("XGROUP", "CONFIG", "SET", STREAM, GROUP, "visibility-timeout-ms", ms)
 
 
 def _redrive(timeline: Timeline, call: Call, poison: str) -> None:
