@@ -19,7 +19,7 @@ def reason_to_skip() -> Reason | None:
     """Say why no compilation is tried, if so."""
     if sys.platform != "linux" or sys.implementation.name != "cpython":
         return reasons.WRONG_PLATFORM
-    if os.environ.get("FELIX_CORE") == "python":
+    if _wanted_core() == "python":
         return reasons.NOT_WANTED
     program = toolchain.compiler()[0]
     if not shutil.which(program):
@@ -49,7 +49,7 @@ def install_core(target: Path, *, force: bool = False) -> list[Path]:
         except OSError as error:
             reason = reasons.failed("the build", str(error))
         _remove_core(target)
-    if os.environ.get("FELIX_CORE") == "compiled":
+    if _wanted_core() == "compiled":
         sys.exit(str(reason))
     print(reason, file=sys.stderr)
     (target / REASON_FILE).parent.mkdir(parents=True, exist_ok=True)
@@ -78,3 +78,11 @@ def _remove_core(target: Path) -> None:
         library.unlink()
     (target / f"{toolchain.CORE_LIBRARY}{suffix}").unlink(missing_ok=True)
     (target / REASON_FILE).unlink(missing_ok=True)
+
+
+def _wanted_core() -> str:
+    """Return FELIX_CORE. A typo ends the build, as it would cost minutes unnoticed."""
+    wanted = os.environ.get("FELIX_CORE", "").lower()
+    if wanted not in ("", "python", "compiled"):
+        sys.exit(f"FELIX_CORE is {wanted!r}: set it to python or compiled, or unset it")
+    return wanted

@@ -15,7 +15,7 @@ _COMPILER_BYTES = 500 * 2**20  # gcc takes about 400 MB for a part of the core.
 
 
 def parallel_jobs(root: Path = Path("/")) -> int:
-    """One for each usable CPU, as far as the free memory allows; at least one."""
+    """Return one for each usable CPU, as far as free memory allows; at least one."""
     limits = [len(os.sched_getaffinity(0)), *_cpu_quotas(root)]
     limits += [free // _COMPILER_BYTES for free in _free_bytes(root)]
     return max(1, min(limits))
@@ -34,7 +34,7 @@ def _cpu_quotas(root: Path) -> Iterator[int]:
 
 
 def _free_bytes(root: Path) -> Iterator[int]:
-    """What is left of the machine's memory, and under each limit."""
+    """Return what is left of the machine's memory, and under each limit."""
     with suppress(KeyError):
         yield _read_sizes(root / "proc/meminfo")["MemAvailable:"] * 1024
     for group in _control_groups(root, "memory"):
@@ -48,8 +48,10 @@ def _free_bytes(root: Path) -> Iterator[int]:
 
 
 def _control_groups(root: Path, controller: str) -> Iterator[Path]:
-    """The folders of this process's control group and those above it. A container may
-    see only its own group, at the top."""
+    """Return the folders of this process's control group and those above it.
+
+    A container may see only its own group, at the top.
+    """
     for line in _read_lines(root / "proc/self/cgroup"):
         _, controllers, path = line.split(":", 2)
         if not controllers:  # Version 2.

@@ -39,7 +39,7 @@ _TOOL_VARIABLES = (
 
 
 def profile_step() -> str:
-    """The step of profile-guided optimisation that tox -m wheels is in, if any."""
+    """Return the step of profile-guided optimisation that is running, if any."""
     step = os.environ.get("FELIX_PROFILE", "")
     if step not in ("", "make", "use"):
         sys.exit("FELIX_PROFILE must be make or use")
@@ -76,7 +76,7 @@ def link_command() -> list[str]:
 
 
 def options(jobs: int) -> list[str]:
-    """The last options of each command, which override those before them."""
+    """Return the last options of each command, which override those before them."""
     # Both steps with a profile must use the same optimisation level.
     if profile_step() == "make":
         return [*_OPTIONS, "-O2", "-fprofile-generate", "-fprofile-update=atomic"]
@@ -102,7 +102,7 @@ def identity() -> str:
 
 
 def _mypy_version() -> str:
-    """The version that would compile: without build isolation it may be any."""
+    """Return the version that would compile: without build isolation it may be any."""
     try:
         return metadata.version("mypy")
     except metadata.PackageNotFoundError:
