@@ -5,25 +5,44 @@ wakes the supervisor once (``report_pipe``). The next poll waits for the whole b
 that one round trip and one fsync settle it and fill all slots again. Nothing is claimed
 ahead.
 
-Which jobs are quick is a guess from their task's recent jobs. A wrong guess costs
-``_WAIT_MAX_S``: then polls resume, and each job that is left gets its own thread.
+Which jobs are quick is a guess from their task's recent jobs. A wrong guess costs a few
+milliseconds: then polls resume, and each job that is left gets its own thread.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 
 from felixresp.tasks.worker.ipc import Assignment, Finished
+from felixresp.tasks.worker.process import Process
 
 _QUICK_S = 0.0005
-_WAIT_MAX_S = 0.004
+_WAIT_MIN_S = 0.004  # For a batch. Between these, it gets _QUICK_S for each slot.
+_WAIT_MAX_S = 0.02
+_LONG_S = 0.05
 _WEIGHT = 1 / 32  # Of the latest job in its task's moving average.
 _OUTLIER_S = 0.02  # A longer job counts as this, so that the average recovers soon.
 
 
+def takes_batches(process: Process) -> bool:
+    """Tell whether quick jobs may share a thread in this process.
+
+    Not beside a long job: if that computes, a thread waits 5 ms for the GIL after each
+    write, and only separate threads can wait at the same time.
+    """
+    long_ago = time.monotonic() - _LONG_S
+    oldest = next(iter(process.jobs.values()), None)
+    has_long_job = oldest is not None and oldest.since < long_ago
+    return not (process.is_isolated or has_long_job)
+
+
 class QuickJobs:
-    def __init__(self, on_overdue: Callable[[], None]) -> None:
+    """Knows which tasks are quick, and times the batch that is running."""
+
+    def __init__(self, concurrency: int, on_overdue: Callable[[], None]) -> None:
+        self._wait_s = min(max(concurrency * _QUICK_S, _WAIT_MIN_S), _WAIT_MAX_S)
         self._on_overdue = on_overdue
         self._average_s: dict[str, float] = {}  # By task, for those that the app has.
         self._batch: set[Assignment] = set()  # The quick jobs that have not ended.
@@ -39,7 +58,7 @@ class QuickJobs:
         if job.is_quick:
             if not self._batch:
                 loop = asyncio.get_running_loop()
-                self._timer = loop.call_later(_WAIT_MAX_S, self._give_up)
+                self._timer = loop.call_later(self._wait_s, self._give_up)
             self._batch.add(job)
 
     def note_end(self, job: Assignment, report: Finished) -> None:

@@ -38,11 +38,17 @@ def log_end(run: Run, ending: Ending, took_s: float | None) -> None:
 def _info(text: str, *values: str) -> None:
     """Log as ``log.info`` does, but without searching the stack for the caller."""
     if log.isEnabledFor(logging.INFO):
-        log.handle(
-            log.makeRecord(
-                log.name, logging.INFO, __file__, 0, text, values, None, "log_end"
-            )
+        record = log.makeRecord(
+            log.name,
+            logging.INFO,
+            __file__,
+            log_end.__code__.co_firstlineno,
+            text,
+            values,
+            exc_info=None,
+            func=log_end.__name__,
         )
+        log.handle(record)
 
 
 def _label(run: Run) -> str:

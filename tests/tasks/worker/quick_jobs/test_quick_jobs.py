@@ -13,10 +13,10 @@ pytestmark = pytest.mark.slow
 def backlog(start, server, client):
     """Enqueues jobs in one transaction, for a worker that takes them all for quick."""
 
-    def backlog(names, wait_max_s=0.01):
+    def backlog(names, wait_max_s=0.01, long_s=1000):
         before = (
             "import felixresp.tasks.worker.quick_jobs as q\n"
-            f"q._QUICK_S = 1000; q._WAIT_MAX_S = {wait_max_s}"
+            f"q._QUICK_S = 1000; q._WAIT_MAX_S = {wait_max_s}; q._LONG_S = {long_s}"
         )
         start(app=f"{work.func.__module__}:app", before=before)
         app.url = server.url
@@ -50,6 +50,14 @@ def test_a_job_that_hangs_holds_up_neither_its_batch_nor_the_polls(backlog):
     _, *others = backlog(["hang"] + ["a"] * 3 * SLOTS)
 
     assert all(job.result(WAIT_S) for job in others)
+
+
+def test_a_process_with_a_long_job_gets_no_batch(backlog, tmp_path):
+    backlog(["hang"], long_s=0, wait_max_s=1000)
+    until(lambda: "hang" in starts(tmp_path))
+    app.enqueue_many(work.prepare("hang") for _ in range(4))
+
+    until(lambda: starts(tmp_path).count("hang") == 5)
 
 
 def test_nothing_is_claimed_ahead(backlog, client, tmp_path):
