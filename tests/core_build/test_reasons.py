@@ -56,6 +56,13 @@ def test_a_skipped_build_says_why(checkout, monkeypatch):
     assert "needs Linux" in explanation()
 
 
+def test_a_typo_in_felix_core_is_refused(checkout, monkeypatch):
+    monkeypatch.setenv("FELIX_CORE", "pyhton")
+
+    with pytest.raises(SystemExit, match="set it to python or compiled"):
+        checkout.build()
+
+
 @pytest.mark.parametrize("compiler", ["absent-cc", "false"])
 def test_the_build_fails_if_the_core_is_required(checkout, monkeypatch, compiler):
     monkeypatch.setenv("FELIX_CORE", "compiled")
