@@ -10,6 +10,7 @@ from felixresp.tasks.worker.claims import Claims
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client
 from tests.storage.postgresql.proxy import Proxy
+from tests.support.replies import as_dict
 from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
@@ -71,3 +72,22 @@ def test_a_poll_whose_reply_is_lost_costs_no_attempt(start, server, tmp_path):
         assert sample.wait_for.enqueue("end").result(WAIT_S) == 1
         assert lost
         assert worker.stop() == 0
+
+
+@pytest.mark.slow
+def test_a_slow_lease_renewal_closes_no_connection_that_has_polled(start, client):
+    """The server would take the worker for dead, and redeliver its running jobs."""
+    before = "import felixresp.tasks.deploy.batching as b; b._REPLY_S=b._SEPARATE_S=0"
+    worker = start("--concurrency=1", before=before)
+    sample.wait_for.enqueue("end")
+    worker.pids("end.began")
+    until(lambda: not client.info("clients")["blocked_clients"])
+
+    def connects():
+        return client.info("stats")["total_connections_received"]
+
+    enough = connects() + 10
+    until(lambda: connects() > enough)
+
+    (row,) = client.execute_command("XGROUP WORKERS default workers")
+    assert (row if isinstance(row, dict) else as_dict(row))["connected"]
