@@ -233,23 +233,31 @@ class _Run:
 
     def _start_worker(self, number: int) -> None:
         command = [sys.executable, "-m", "felixresp", "worker", sample.__name__]
-        self._workers[number] = subprocess.Popen(
-            [*command, "--url", self._urls[number]],
-            cwd=self._directory,
-            env=environment() | {"PYTHONPATH": str(ROOT)},
-            stderr=subprocess.DEVNULL,
-        )
+        with self._log_of(number).open("w") as log:
+            self._workers[number] = subprocess.Popen(
+                [*command, "--url", self._urls[number]],
+                cwd=self._directory,
+                env=environment() | {"PYTHONPATH": str(ROOT)},
+                stderr=log,
+            )
+
+    def _log_of(self, number: int) -> Path:
+        return self._directory / f"worker-{number}.log"
 
     def _kill_worker(self) -> None:
         number = self._dice.randrange(len(self._urls))
         self._workers[number].kill()
         if (status := self._workers[number].wait()) != -signal.SIGKILL:
-            self._outcome.violations.append(f"a worker exited with status {status}")
+            log = self._log_of(number).read_text()[-2000:]
+            text = f"a worker exited with status {status}: {log}"
+            self._outcome.violations.append(text)
         self._start_worker(number)
 
     def _kill_process(self) -> None:
-        pid = self._workers[self._dice.randrange(len(self._urls))].pid
-        for child in _children_of(pid):
+        number = self._dice.randrange(len(self._urls))
+        # Before that, the worker rightly exits: it could not load the application.
+        assert _wait(lambda: "has started" in self._log_of(number).read_text())
+        for child in _children_of(self._workers[number].pid):
             with suppress(ProcessLookupError):
                 os.kill(child, signal.SIGKILL)
 
