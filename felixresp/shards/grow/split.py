@@ -16,7 +16,7 @@ from felixresp.shard_map import Shard
 from felixresp.shards.grow.clone import Clone, Outdated
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.connecting import Address
-from felixresp.storage.postgresql.connection.link import Link, Links
+from felixresp.storage.postgresql.connection.link import GROW_NAME, Link, Links
 from felixresp.storage.postgresql.failover import read_primary
 from felixresp.storage.postgresql.schema import SHARDED_FORMAT, read_secret
 from felixresp.storage.postgresql.shards import split_locks
@@ -80,7 +80,7 @@ select $3, $4, $5, nullif($6, '') from halved returning id
 class _ToolLinks(Links):
     def next_name(self) -> str:
         """No server's name: servers end the transactions of those that are dead."""
-        return "felixresp-grow"
+        return GROW_NAME
 
 
 def connect(address: Address) -> Link:
