@@ -42,7 +42,7 @@ def interface(directory: Path) -> set[str]:
         ask("XGROUP CREATE s g $ MKSTREAM")
         for number in (1, 2, 3):
             ask(f"XADD s {number}-0 a 1")
-        ask("XPOLL s g c COUNT 2")
+        ask("XPOLL s g c COUNT 2 VISIBILITY 3600000")  # Outlasts all the calls below.
         ask("XNACK s g FATAL IDS 1 1-0")
         return {
             *(f"flag {flag}" for flag in _flags(call)),
