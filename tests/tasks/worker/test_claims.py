@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 
 import pytest
 
@@ -91,3 +92,17 @@ def test_a_slow_lease_renewal_closes_no_connection_that_has_polled(start, client
 
     (row,) = client.execute_command("XGROUP WORKERS default workers")
     assert (row if isinstance(row, dict) else as_dict(row))["connected"]
+
+
+@pytest.mark.slow
+def test_one_request_renews_the_leases_of_all_queues(start, server):
+    renewed = []
+
+    def note_renewals(data, _from_server):
+        renewed.append(set(re.findall(rb"\nSET\r\n\$\d+\r\n\{(\w+)\}:releases:", data)))
+        return False
+
+    with Proxy(server.port, note_renewals) as proxy:
+        start(url=f"redis://{HOST}:{proxy.port}")
+
+        until(lambda: {b"default", b"wide"} in renewed)

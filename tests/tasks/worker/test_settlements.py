@@ -13,6 +13,7 @@ from felixresp.tasks.execution import Settlement
 from felixresp.tasks.worker.claims import Claims
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client
+from felixresp.worker.grace import Stopped
 from tests.support.waiting import WAIT_S
 from tests.tasks.worker.conftest import dead_letters
 
@@ -123,3 +124,22 @@ def test_a_redelivery_that_the_ack_overtakes_does_not_start(app, client, monkeyp
             assert await claims.poll(1, block=False) == []
 
     asyncio.run(main())
+
+
+def test_a_poll_with_settlements_waits_once_for_a_hung_server(app, monkeypatch):
+    polls = []
+
+    async def give_up(commands, *_, **__):
+        polls.extend(command for command in commands if command[0] == "XPOLL")
+        raise Stopped
+
+    async def main():
+        async with holding(app, 1) as (pool, claims, (job,)):
+            monkeypatch.setattr(pool, "send", give_up)
+            monkeypatch.setattr(pool, "send_once", give_up)
+            succeed(claims, job, 1)
+            assert await claims.poll(1, block=False) is None
+
+    asyncio.run(main())
+
+    assert len(polls) == 1
