@@ -16,7 +16,8 @@ from felixresp.shard_map import Shard
 from felixresp.shards.grow.clone import Clone, Outdated
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.connecting import Address
-from felixresp.storage.postgresql.connection.link import GROW_NAME, Link, Links
+from felixresp.storage.postgresql.connection.link import Link, Links
+from felixresp.storage.postgresql.connection.orphans import GROW_NAME
 from felixresp.storage.postgresql.failover import read_primary
 from felixresp.storage.postgresql.schema import SHARDED_FORMAT, read_secret
 from felixresp.storage.postgresql.shards import split_locks

@@ -1,4 +1,4 @@
-"""A frozen process keeps no lock for good, even if its sessions name no server."""
+"""A frozen process keeps no lock for good in PostgreSQL."""
 
 import asyncio
 from contextlib import asynccontextmanager, closing
@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, closing
 import asyncpg
 import pytest
 
-from felixresp.storage.postgresql.connection import link as link_module
+from felixresp.storage.postgresql.connection import orphans
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.link import Links
 from felixresp.storage.postgresql.schema import make_tables
@@ -16,7 +16,8 @@ from tests.storage.postgresql.test_failover import Server, until
 from tests.support.postgresql import ALONE, execute
 from tests.support.waiting import WAIT_S
 
-OLD_SERVER, SUPERVISOR, GROW = "felixresp", "felixresp-shards", "felixresp-grow"
+SERVER, OLD_SERVER = "felixresp b 1", "felixresp"
+SUPERVISOR, GROW = "felixresp-shards", "felixresp-grow"
 TO_FORMAT_1 = """
 update felixresp.cluster set format = 1;
 alter table felixresp.partition rename stopped_cleanly to clean;
@@ -28,7 +29,7 @@ alter table felixresp.node drop keep_from
 def url(database, monkeypatch):
     monkeypatch.setattr("felixresp.storage.postgresql.failover._BEAT_S", 0.02)
     monkeypatch.setattr("felixresp.storage.postgresql.failover._ORPHAN_S", 0)
-    monkeypatch.setattr(link_module, "IDLE_TRANSACTION_S", 0)
+    monkeypatch.setattr(orphans, "BLOCKING_S", 0)
     on_link(database, make_tables)
     return database
 
@@ -47,6 +48,12 @@ async def frozen(url, name, statement, *, in_statement=True):
         connection.terminate()
 
 
+async def takes_over(url):
+    server = Server(url, "a", 1)
+    takeover = await server.owns
+    return await server.ownership.is_current(takeover.epoch)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("in_statement", [False, True])
 def test_a_frozen_server_of_format_1_does_not_block_the_upgrade(url, in_statement):
@@ -54,9 +61,9 @@ def test_a_frozen_server_of_format_1_does_not_block_the_upgrade(url, in_statemen
 
     async def run():
         async with frozen(url, OLD_SERVER, "table node", in_statement=in_statement):
-            return await Server(url, "a", 1).owns
+            return await takes_over(url)
 
-    assert asyncio.run(run()).epoch == 1
+    assert asyncio.run(run())
 
 
 def test_the_primary_ends_the_checkpoint_of_a_frozen_server_of_format_1(url):
@@ -69,12 +76,30 @@ def test_the_primary_ends_the_checkpoint_of_a_frozen_server_of_format_1(url):
     asyncio.run(run())
 
 
-def test_a_frozen_grow_does_not_block_a_takeover(url):
+@pytest.mark.parametrize(
+    ("name", "statement"),
+    [
+        (GROW, "select from partition for update"),
+        (SUPERVISOR, "lock table node in share row exclusive mode"),
+        (SERVER, "lock table partition, node"),  # As the upgrade does.
+    ],
+)
+def test_a_process_that_froze_in_a_statement_blocks_no_takeover(url, name, statement):
     async def run():
-        async with frozen(url, GROW, "select from partition for update"):
-            return await Server(url, "a", 1).owns
+        async with frozen(url, name, statement):
+            return await takes_over(url)
 
-    assert asyncio.run(run()).epoch == 1
+    assert asyncio.run(run())
+
+
+def test_a_frozen_grow_loses_its_advisory_locks_in_the_end(url, monkeypatch):
+    async def run():
+        await Server(url, "a", 1).owns
+        async with frozen(url, GROW, "select pg_advisory_lock(1)") as session:
+            monkeypatch.setattr(orphans, "SENDING_S", 0)
+            await until(session.is_closed)
+
+    asyncio.run(run())
 
 
 def test_a_frozen_supervisor_does_not_block_the_first_start_of_another(url):
@@ -97,15 +122,21 @@ def test_a_frozen_supervisor_does_not_block_the_first_start_of_another(url):
         pytest.param((OLD_SERVER, "table record", True), False, 0, id="old primary"),
         pytest.param((OLD_SERVER, "table node", True), True, 3600, id="old standby"),
         pytest.param((SUPERVISOR, "table node", True), True, 3600, id="supervisor"),
-        pytest.param((GROW, "table record", False), True, 0, id="snapshot"),
+        pytest.param((GROW, "table partition", False), True, 0, id="snapshot"),
         pytest.param((GROW, "delete from frame", True), True, 0, id="large frame"),
+        pytest.param(
+            ("felixresp a 9", "update partition set seq = 1", True),
+            True,
+            0,
+            id="large commit",
+        ),
     ],
 )
 def test_sessions_that_may_be_at_work_are_left_alone(
     url, monkeypatch, client, as_primary, limit_s
 ):
     name, statement, in_statement = client
-    monkeypatch.setattr(link_module, "IDLE_TRANSACTION_S", limit_s)
+    monkeypatch.setattr(orphans, "BLOCKING_S", limit_s)
 
     async def run():
         links = Links(Address(url), "a")
@@ -115,18 +146,3 @@ def test_sessions_that_may_be_at_work_are_left_alone(
             return await session.fetchval("select 7")
 
     assert asyncio.run(run()) == 7
-
-
-def test_a_supervisor_that_lost_a_connection_ends_no_session_of_another(url):
-    """Theirs all have one name."""
-
-    async def run():
-        own, other = Links(Address(url)), Links(Address(url))
-        with own.temporary(WAIT_S) as link, other.temporary(WAIT_S) as others_link:
-            await others_link.execute("select 1")
-            with pytest.raises(asyncpg.DivisionByZeroError):
-                await link.execute("select 1 / 0")
-            await own.terminate_orphans(link, 0)
-            return await others_link.fetch("select 7")
-
-    assert asyncio.run(run()) == [(7,)]
