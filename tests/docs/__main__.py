@@ -1,10 +1,11 @@
-"""``python -m tests.docs``: run every session and write down what it prints now.
+"""``python -m tests.docs [PAGE...]``: run the sessions, and record what they print.
 
 Lines that still hold stay as they are, with their times and receipts.
 """
 
 from __future__ import annotations
 
+import sys
 import tempfile
 from pathlib import Path
 
@@ -31,6 +32,6 @@ def reprint(document: Path) -> bool:
 
 
 if __name__ == "__main__":
-    for path in DOCUMENTS:
+    for path in [Path(name) for name in sys.argv[1:]] or DOCUMENTS:
         if reprint(path):
             print(f"{path} is new")

@@ -1,0 +1,1 @@
+"""The examples of docs/guides do what their pages say."""

@@ -1,0 +1,1 @@
+"""The examples of docs/operate do what their pages say."""
