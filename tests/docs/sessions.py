@@ -10,6 +10,8 @@ A session is a block fenced as ``console``, and the next ones that have the line
     $ redis-cli -3 XACK jobs workers 1-0     the same on a connection of its own
     $ python -c '...'                        runs Python; pytest works too
     $ felixresp worker m:app 2> log &        starts a task worker; celery works too
+    $ python worker.py &                     starts any other worker
+    $ kill %2 %1                             ends the worker and the server
     $ felixresp queues                       any other command of felixresp
     $ echo hello > a.txt                     whatever else a shell can do
 
@@ -123,19 +125,21 @@ class Stage:
     def _shell(self, command: str) -> list[str]:
         match shlex.split(command):
             case ["felixresp", "worker", app, "2>", log, "&"]:
-                self._write_files()
-                words = ["-m", "felixresp", "worker", app]
-                program = Program(words, log, self._directory)
-                self._program = self._stack.enter_context(closing(program))
+                self._start_worker(["-m", "felixresp", "worker", app], log)
             case ["celery", *words, "2>", log, "&"]:
-                self._write_files()
-                program = Program(["-m", "celery", *words], log, self._directory)
-                self._program = self._stack.enter_context(closing(program))
+                self._start_worker(["-m", "celery", *words], log)
+            case ["python", *args, "&"]:
+                self._start_worker(args, "worker.log")
             case ["felixresp", *flags, "&"]:
                 server = ServerProcess.start(self._directory / "data", *flags)
                 self._server = self._stack.enter_context(server)
             case ["felixresp", *words]:
                 return self._call(words)
+            case ["kill", "%2", "%1"]:
+                assert self._program
+                self._program.close()
+                self._program = None
+                self._shell("kill %1")
             case ["kill", "%1"]:
                 assert self._server
                 assert self._server.terminate() == 0, self._server.lines
@@ -155,6 +159,11 @@ class Stage:
             case _:
                 subprocess.run(command, shell=True, cwd=self._directory, check=True)
         return []
+
+    def _start_worker(self, arguments: list[str], log: str) -> None:
+        self._write_files()
+        program = Program(arguments, log, self._directory)
+        self._program = self._stack.enter_context(closing(program))
 
     def _call(self, words: list[str]) -> list[str]:
         """The lines that it prints."""
