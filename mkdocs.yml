@@ -1,7 +1,60 @@
-# `tox -e docs` builds the manual as a site, and fails on any of these warnings.
+# The manual as a site: `pip install -r docs/requirements.txt && mkdocs build --strict`,
+# or `tox -e docs`. Both fail on any warning.
 site_name: felixresp
-theme: readthedocs
-plugins: [search]
+
+theme:
+  name: material
+  font: false  # The reader's own fonts: the site loads nothing from other hosts.
+  features:
+    - content.code.copy
+    - navigation.footer
+    - navigation.tabs
+    - search.highlight
+    - toc.follow
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      toggle: {icon: material/weather-night, name: Switch to dark mode}
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      toggle: {icon: material/weather-sunny, name: Switch to light mode}
+extra_css: [theme/manual.css]
+hooks: [docs/theme/hooks.py]
+exclude_docs: |
+  /requirements.txt
+  /theme/hooks.py
+  __pycache__/
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      # The same anchors as on GitHub.
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [.]
+          options:
+            allow_inspection: false  # Read the sources, and import nothing.
+            docstring_style: google
+            docstring_options: {returns_multiple_items: false, returns_named_value: false}
+            docstring_section_style: list
+            # A page lists the public members, since some internals have no underscore.
+            members: false
+            line_length: 80
+            separate_signature: true
+            show_bases: false
+            show_overloads: false
+            show_root_full_path: false
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+            signature_crossrefs: true
 
 validation:
   omitted_files: warn
@@ -49,6 +102,16 @@ nav:
       - operate/scaling-out.md
       - operate/kubernetes.md
   - Reference:
+      - Python API:
+          - reference/python/README.md
+          - reference/python/app.md
+          - reference/python/task.md
+          - reference/python/job.md
+          - reference/python/context.md
+          - reference/python/errors.md
+          - reference/python/testing.md
+          - reference/python/worker.md
+          - reference/python/integrations.md
       - Commands:
           - reference/commands/README.md
           - reference/commands/consuming.md

@@ -1,17 +1,24 @@
-"""Every link in the documents leads to a file, and to a heading that it has."""
+"""Every link in the documents leads to a file, and to a heading or API name in it."""
 
 from __future__ import annotations
 
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
 
+from tests.docs.python_api import documented
 from tests.docs.sessions import DOCUMENTS
 from tests.support.repository import DOCS
 
 
+@cache
 def _anchors(page: Path) -> set[str]:
+    return {*_heading_anchors(page), *documented(page)}
+
+
+def _heading_anchors(page: Path) -> set[str]:
     """As GitHub makes them of headings: without links and signs, in lower case."""
     prose = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
     headings = re.findall(r"^#+ (.+)$", prose, re.MULTILINE)
