@@ -39,7 +39,14 @@ _NO_SERVER = (
 
 @pytest.fixture(scope="session")
 def felixresp_server() -> Iterator[str]:
-    """The URL of a server for the whole session. This fixture never flushes it."""
+    """Start a server for the whole test session, and give its URL.
+
+    Use it in your own fixtures of a wider scope. It never empties the server. The
+    server listens on a free port, and each pytest-xdist process has its own.
+
+    The server needs Linux or macOS. On Windows, override this fixture with the URL of a
+    server that is for tests only, since the other fixtures empty it.
+    """
     if not IS_POSIX:
         pytest.fail(_NO_SERVER, pytrace=False)
     from felixresp.cli.temporary_server import temporary_server  # noqa: PLC0415
@@ -50,7 +57,10 @@ def felixresp_server() -> Iterator[str]:
 
 @pytest.fixture
 def felixresp_url(felixresp_server: str) -> str:
-    """The URL of a server that is empty when the test begins."""
+    """Give the URL of a server that is empty when the test begins.
+
+    Settings that a test changes with ``CONFIG SET`` stay in effect for later tests.
+    """
     address = urlsplit(felixresp_server)
     host_port = address.hostname, address.port
     with socket.create_connection(host_port, _TIMEOUT_S) as connection:
@@ -63,8 +73,17 @@ def felixresp_url(felixresp_server: str) -> str:
 
 @pytest.fixture
 def felixresp_client(felixresp_url: str) -> Iterator[redis.Redis]:
-    """A redis-py client, with decode_responses=True, for a server that is empty when
-    the test begins."""
+    """Give a redis-py client of a server that is empty when the test begins.
+
+    The client has ``decode_responses=True``. It needs the extra ``tools``.
+
+    Examples:
+        ```python
+        def test_enqueue(felixresp_client):
+            felixresp_client.xadd("mail", {"to": "ann"})
+            assert felixresp_client.xlen("mail") == 1
+        ```
+    """
     from felixresp.system.interpreter import standard_library_first  # noqa: PLC0415
 
     try:
@@ -78,8 +97,23 @@ def felixresp_client(felixresp_url: str) -> Iterator[redis.Redis]:
 
 @pytest.fixture
 def felixresp_worker(felixresp_url: str) -> Iterator[Callable[[App], InlineWorker]]:
-    """``felixresp_worker(app)`` points an App at a server that is empty when the test
-    begins, and returns a worker that runs its jobs in the test's thread."""
+    """Give a function that points an ``App`` at an empty server and returns a worker.
+
+    Call it before the test enqueues anything. The worker is an ``InlineWorker``. After
+    the test, the app gets its own URL back.
+
+    Examples:
+        ```python
+        def test_add(felixresp_worker):
+            worker = felixresp_worker(app)
+            job = add.enqueue(2, 3)
+
+            attempts = worker.run_until_empty()
+
+            assert [attempt.outcome for attempt in attempts] == ["done"]
+            assert job.result(timeout=0) == 5
+        ```
+    """
     from felixresp.system.interpreter import standard_library_first  # noqa: PLC0415
 
     with standard_library_first():

@@ -39,14 +39,36 @@ _warned: set[str] = set()  # The tasks that have waited for a result.
 
 
 class JobStatus(StrEnum):
-    PENDING = "PENDING"  # The job is not finished, or its result has expired.
+    """Says whether and how a job has ended. Each member equals its name as a string.
+
+    Attributes:
+        PENDING: The server has no result. The job is unfinished, its result has
+            expired, its task stores no results, or the ID is unknown.
+        SUCCESSFUL: The task has returned.
+        FAILED: The job is a dead letter, or the queue's ``max_age_ms`` has dropped it.
+            A redriven job stays ``FAILED`` until it succeeds.
+        CANCELLED: The job was cancelled.
+    """
+
+    PENDING = "PENDING"
     SUCCESSFUL = "SUCCESSFUL"
     FAILED = "FAILED"
     CANCELLED = "CANCELLED"
 
 
 class Job(Generic[R_co]):
-    """A handle from ``enqueue()`` or ``get_result()``. ``refresh()`` updates it."""
+    """A handle to an enqueued job, from ``Task.enqueue`` or ``Task.get_result``.
+
+    The attributes are a snapshot, which ``refresh()`` and ``result()`` update. Every
+    method talks to the server, and can raise the errors that ``App`` describes.
+
+    Attributes:
+        id (str): The job's ID. It stays the same in every state, also after a redrive.
+        status (JobStatus): Whether and how the job has ended.
+        progress (Any): The last value that the task passed to ``set_progress()``, or
+            ``None``.
+        task (Task): The task from which you got this handle.
+    """
 
     def __init__(
         self,
@@ -59,7 +81,7 @@ class Job(Generic[R_co]):
         self.task = task
         self.id = id_
         self.status = JobStatus.PENDING
-        self.progress: Any = None  # The last value of ``set_progress()``.
+        self.progress: Any = None
         self._place = place  # The stream and XADD's reply, where they are known.
         self._stream, self._entry_id = place or ("", "")
         # An ID of another form, such as a cron job's, is unique only in its queue.
@@ -72,13 +94,18 @@ class Job(Generic[R_co]):
 
     @property
     def is_finished(self) -> bool:
+        """Whether the job had succeeded, failed or been cancelled when last read."""
         return self.status is not JobStatus.PENDING
 
     @property
     def return_value(self) -> R_co:
-        """Return what the task has returned.
+        """What the task returned, as of the last ``refresh()``. This does not wait.
 
-        Raises JobFailed, or ValueError if the job is not finished.
+        Raises:
+            JobFailed: The job is a dead letter, or has expired.
+            JobCancelled: The job was cancelled.
+            ValueError: The status is still ``PENDING``.
+            SerializationError: The result does not fit the return annotation.
         """
         if self.status is JobStatus.FAILED:
             raise JobFailed(self._record["error"])
@@ -92,7 +119,15 @@ class Job(Generic[R_co]):
         return value
 
     def refresh(self) -> None:
-        """Read the job's status, progress and result from the server."""
+        """Read the job's status, progress and result from the server, without waiting.
+
+        Examples:
+            ```python
+            job = add.enqueue(2, 3)
+            job.refresh()
+            print(job.return_value if job.is_finished else "not yet")
+            ```
+        """
         streams = self._streams()
         self._read(streams)
         if self._may_be_elsewhere and (stream := self._look_elsewhere(streams)):
@@ -100,12 +135,39 @@ class Job(Generic[R_co]):
             self._read([stream])
 
     async def arefresh(self) -> None:
+        """Update the job from ``async`` code, as ``refresh`` does."""
         await in_thread(self.refresh)
 
     def result(self, timeout: float | None = None) -> R_co:
-        """Wait through all retries, and return what the task has returned.
+        """Wait until the job has ended, through all retries, and return its result.
 
-        Raises JobFailed, or TimeoutError after so many seconds.
+        This polls the server at least twice a second. Do not call it inside a task:
+        when waiting jobs fill all slots, the jobs that they wait for never start. Use
+        ``current_job().call()`` there, which waits without a slot.
+
+        Args:
+            timeout: The longest wait, in seconds. 0 checks once. ``None`` waits without
+                limit, and so for ever if the result has already expired.
+
+        Returns:
+            What the task returned, converted as its return annotation says.
+
+        Raises:
+            JobFailed: The job is a dead letter, or has expired. The message includes
+                the task's traceback.
+            JobCancelled: The job was cancelled.
+            TimeoutError: There was no result in time. The job is not cancelled.
+            ValueError: The task stores no results, since its ``result_ttl`` is 0.
+            SerializationError: The result does not fit the return annotation.
+
+        Examples:
+            ```pycon
+            >>> job = add.enqueue(2, 3)
+            >>> job.result(timeout=10)
+            5
+            >>> print(job.status)
+            SUCCESSFUL
+            ```
         """
         pauses = self._pauses(timeout)
         self.refresh()
@@ -115,6 +177,10 @@ class Job(Generic[R_co]):
         return self.return_value
 
     async def aresult(self, timeout: float | None = None) -> R_co:
+        """Wait for the job's result without blocking the event loop.
+
+        It has the parameters, result and errors of ``result``.
+        """
         pauses = self._pauses(timeout)
         await self.arefresh()
         while not self.is_finished:
@@ -123,8 +189,21 @@ class Job(Generic[R_co]):
         return self.return_value
 
     def signal(self, name: str, value: object = None) -> None:
-        """End the job's ``wait_for(name)``, now or when it gets there. Only the first
-        value of a name that fits the wait's type counts."""
+        """Send a value to the job's ``wait_for``, and wake the job if it is waiting.
+
+        A signal may come before the wait, even before the job starts. The first value
+        that fits the wait's type counts. Later values change nothing, so a signal is
+        safe to resend. ``TaskContext.wait_for`` has an example.
+
+        Args:
+            name: The signal's name, of 1 to 200 characters.
+            value: What ``wait_for`` returns: any value that pydantic can write as JSON.
+                If it does not fit the wait's type, the worker logs and drops it.
+
+        Raises:
+            ValueError: The name is empty or too long.
+            SerializationError: The value cannot be written as JSON.
+        """
         if not is_name(name):
             msg = f"a signal's name is {name!r:.300}: pass 1 to {NAME_MAX} characters"
             raise ValueError(msg)
@@ -145,11 +224,36 @@ class Job(Generic[R_co]):
                 send([stream], _COPY_MS if stream in others.possible else KEEP_MS)
 
     async def asignal(self, name: str, value: object = None) -> None:
+        """Send a signal to the job from ``async`` code.
+
+        It has the parameters and errors of ``signal``.
+        """
         await in_thread(self.signal, name, value)
 
     def cancel(self, *, any_state: bool = False) -> bool:
-        """Cancel a scheduled job, or with ``any_state`` any unfinished one, and its
-        children, also dead ones. Return False for any other job."""
+        """Cancel the job if it is scheduled, or with ``any_state`` if it is unfinished.
+
+        A running job is ``CANCELLED`` at once and begins no further step. Its code is
+        not interrupted, and it keeps its key until that code has ended. Cancelling a
+        workflow runs no undo.
+
+        Args:
+            any_state: Also cancel a job that is waiting, running, retrying or
+                suspended. Its children are cancelled too, and those that are dead
+                letters are discarded.
+
+        Returns:
+            Whether this call cancelled the job. It is always ``False`` for a finished
+            job, a dead letter, and a job that is still a row in the outbox.
+
+        Examples:
+            ```pycon
+            >>> add.using(run_after=timedelta(hours=1)).enqueue(2, 3).cancel()
+            True
+            >>> add.enqueue(2, 3).cancel()  # This job is not scheduled.
+            False
+            ```
+        """
         cancel = self._cancel_unfinished if any_state else self._cancel_scheduled
         streams, others = self._search()
         if cancel(streams):
@@ -163,6 +267,10 @@ class Job(Generic[R_co]):
         return False
 
     async def acancel(self, *, any_state: bool = False) -> bool:
+        """Cancel the job from ``async`` code.
+
+        It has the parameters, result and errors of ``cancel``.
+        """
         return await in_thread(self.cancel, any_state=any_state)
 
     def _cancel_scheduled(self, streams: list[str]) -> bool:

@@ -10,9 +10,22 @@ MAX_ATTEMPTS = 40
 
 @dataclass(frozen=True, slots=True)
 class Backoff:
-    """Seconds before a retry: ``initial``, then ``factor`` times more, to ``maximum``.
+    """Exponential backoff with jitter, for a task's ``backoff`` option.
 
-    ``jitter`` is the largest fraction by which a delay is shortened at random.
+    Args:
+        initial: The delay before the first retry, in seconds.
+        factor: Each further delay is this many times longer.
+        maximum: The longest delay, in seconds.
+        jitter: The largest fraction by which a delay is shortened at random, from 0 to
+            1. It keeps jobs that failed together from retrying together.
+
+    Examples:
+        ```pycon
+        >>> from felixresp.tasks import Backoff
+        >>> backoff = Backoff(initial=5, maximum=30, jitter=0)
+        >>> [backoff(attempt) for attempt in (1, 2, 3, 4)]
+        [5.0, 10.0, 20.0, 30.0]
+        ```
     """
 
     initial: float = 1
@@ -21,6 +34,14 @@ class Backoff:
     jitter: float = 0.2
 
     def __call__(self, attempt: int) -> float:
+        """Compute the delay before a retry.
+
+        Args:
+            attempt: The number of the attempt that has failed, from 1.
+
+        Returns:
+            The delay in seconds.
+        """
         try:
             delay = min(
                 self.initial * float(self.factor) ** (attempt - 1), self.maximum

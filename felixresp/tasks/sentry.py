@@ -28,7 +28,24 @@ _scopes: ContextVar[tuple[sentry_sdk.Scope, sentry_sdk.Scope]] = ContextVar(__na
 
 
 def instrument(app: App, *, every_attempt: bool = False) -> None:
-    """Report each dead letter, and with ``every_attempt`` the failures before it."""
+    """Report each dead letter to Sentry, also after a timeout or a crash.
+
+    An event has the tags ``task``, ``queue``, ``job_id``, ``attempt`` and
+    ``will_retry``. Tags and breadcrumbs that a job sets stay with that job. Call this
+    once in the app's module, beside ``sentry_sdk.init()``.
+
+    Args:
+        app: The application whose failures to report.
+        every_attempt: Also report the failures that are retried, except
+            ``raise Retry``.
+
+    Examples:
+        ```python
+        from felixresp.tasks.sentry import instrument
+
+        instrument(app, every_attempt=True)
+        ```
+    """
     # From version 3 of the SDK on, ignore_logger is not about events.
     ignore = getattr(logging, "ignore_logger_for_events", logging.ignore_logger)
     for name in "felixresp.tasks", *app.other_loggers:
