@@ -32,9 +32,10 @@ def no_queue(server: Client, name: bytes, noun: str = "queue") -> FatalError:
 
 
 def no_job(server: Client, text: str, queue: bytes, id_: bytes) -> FatalError:
-    """Return the error ``text``, with the databases that have a queue of that name."""
+    """Return the error ``text``, with the commands that may still find the job."""
     lines = database_lines(server.run(databases_with(queue)), "find", id_)
-    return FatalError("\n".join([text, *lines]))
+    search = f"Search all queues and results: {hint('find', id_)}"
+    return FatalError("\n".join([text, search, *lines]))
 
 
 def require_stream(server: Client, name: bytes, if_list: str) -> None:

@@ -113,7 +113,10 @@ def setid(ctx: Context, args: Args) -> Reply:
         raise bad_subcommand(_COMMAND, argv[1])
     stream = group.stream
     head = stream.last_id if position == b"$" else loose_id(position)
+    is_rewind = head < group.head
     move(group, head, _bounded(stream, entries_read))
+    if is_rewind:
+        log_action(ctx, "rewound", key, name)
     group.activity.positioned_ms = ctx.now_ms
     return OK
 
@@ -162,14 +165,18 @@ _Pair = tuple[bytes, Reply]
 
 
 def seek(ctx: Context, args: Args) -> Reply:
-    group = managed_group(ctx, args.bytes(), args.bytes())
+    key, name = args.bytes(), args.bytes()
+    group = managed_group(ctx, key, name)
     head = _position(group.stream, args)
     if args:
         raise CommandError(SYNTAX)
+    is_rewind = head < group.head
     try:
         admin.seek(group, head, ctx.now_ms)
     except WrongMode:
         raise CommandError(NOT_LEASED) from None
+    if is_rewind:
+        log_action(ctx, "rewound", key, name)
     return OK
 
 

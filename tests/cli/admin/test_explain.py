@@ -83,7 +83,9 @@ def test_what_is_not_there_is_told(client: Redis, call: Calls) -> None:
 
     assert call.lines("explain", "log") == ["No group reads log. It has 1 entry."]
     assert "there is no queue *\\x1b: see " in call("explain", "*\x1b").stderr
-    assert "no group or job nobody" in call("explain", "mail", "nobody").stderr
+    unknown = call("explain", "mail", "nobody").stderr
+    assert "no group or job nobody" in unknown
+    assert "felixresp find nobody" in unknown
 
 
 def test_a_group_as_json(client: Redis, call: Calls) -> None:

@@ -57,6 +57,24 @@ def test_a_running_job_that_is_redelivered_does_not_start_again(
 
 
 @pytest.mark.slow
+def test_the_log_names_a_job_that_may_run_again(start, server, client, tmp_path):
+    hasty = "from felixresp.tasks.worker import supervisor; supervisor._SETTLE_S = 0"
+    with Proxy(server.port, lambda data, _: b"SUCCESSFUL" in data) as proxy:
+        url = f"redis://{HOST}:{proxy.port}"
+        worker = start("--queues=default", url=url, before=hasty)
+        job = sample.wait_for.enqueue("end")
+        worker.pids("end.began")
+
+        client.xautoclaim("default", "workers", "another", 0)
+        until(lambda: f"{job.id} attempt 1 too" in worker.log)
+        (tmp_path / "end").touch()
+        until(lambda: proxy.broken)
+        worker.stop()
+
+    assert f"{job.id} attempt 1 was not acknowledged" in worker.log
+
+
+@pytest.mark.slow
 def test_a_poll_whose_reply_is_lost_costs_no_attempt(start, server, tmp_path):
     (tmp_path / "end").touch()
     lost = []

@@ -46,7 +46,7 @@ def test_tasks_learn_of_a_shutdown_and_async_ones_are_cancelled(start, client):
     patient = "from felixresp.worker import signals; signals._FORWARDED_S = 1000"
     worker = start("--drain-timeout=1000", "--queues=default", before=patient)
     polite = sample.wait_for_shutdown.enqueue()
-    sample.clean_up.enqueue("a"), sample.hidden.enqueue("b")
+    interrupted = sample.clean_up.enqueue("a"), sample.hidden.enqueue("b")
     worker.pids("waiting"), worker.pids("a.began"), worker.pids("b.began")
 
     worker.process.terminate()
@@ -61,6 +61,8 @@ def test_tasks_learn_of_a_shutdown_and_async_ones_are_cancelled(start, client):
     assert worker.pids("a.cleaned") == worker.pids("b.cleaned") == worker.pids("closed")
     left = sample.app.server.call("XPOLL", "default", "workers", "next")
     assert [info[:2] for _, _, info in left] == [["attempts", 1]] * 2
+    for job in interrupted:
+        assert f"{job.id} attempt 1 was interrupted by the shutdown" in worker.log
 
 
 def test_a_worker_whose_app_never_loads_exits(start, tmp_path):

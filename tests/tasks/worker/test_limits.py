@@ -40,10 +40,11 @@ def test_a_job_that_is_given_back_unstarted_keeps_its_rate(start, client, tmp_pa
 def test_a_job_that_a_shutdown_interrupts_has_used_its_rate(start, client):
     worker = start("--drain-timeout=0", "--queues=default")
     configure(client, "rate", "1 3600000")
-    sample.wait_for.enqueue("a")
+    job = sample.wait_for.enqueue("a")
     worker.pids("a.began")
     assert worker.stop() == 0
 
+    assert f"{job.id} attempt 1 was interrupted by the shutdown" in worker.log
     assert blocked_by() == ["rate"]
     configure(client, "rate", "none")
     ((_, _, info),) = sample.app.server.call("XPOLL", "default", "workers", "next")

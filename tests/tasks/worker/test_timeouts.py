@@ -57,6 +57,8 @@ def test_a_crash_costs_no_other_job_an_attempt(start, client, tmp_path):
     assert len(worker.pids(f"{crashing.id}.WorkerLost")) == 2
     assert [job.result(WAIT_S) for job in healthy] == [1, 1]
     assert [len(worker.pids(f"{name}.began")) for name in names] == [2, 2]
+    for job in healthy:
+        assert f"{job.id} attempt 1 starts again: its process exited" in worker.log
     assert sample.add.enqueue(1, 2).result(WAIT_S) == 3
 
 

@@ -196,6 +196,14 @@ def test_bad_input_changes_nothing(busy, args, error):
     assert (busy.changes, busy.server.actions) == ([], [])
 
 
+@pytest.mark.parametrize("verb", ["SETID", "SEEK"])
+def test_only_a_move_that_repeats_jobs_is_logged(busy, verb):
+    busy.script(f"XGROUP SETID s g $\nXGROUP {verb} s g 0\nXGROUP {verb} s g 0")
+
+    (line,) = busy.server.actions
+    assert line.endswith("rewound group 'g' of stream 's'")
+
+
 def test_each_change_is_logged_with_its_user(busy):
     busy.script("ACL SETUSER ops on >pw ~s +@manage +xjob|add +xadd\nAUTH ops pw")
     id_ = busy.show("XJOB ADD s f v")

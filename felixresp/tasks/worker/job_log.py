@@ -1,17 +1,23 @@
-"""The log lines for the start and the end of a job."""
+"""The log lines about one job. Each has its ID, so a search finds its whole story."""
 
 from __future__ import annotations
 
 import logging
 
-from felixresp.tasks.execution import Ending, Run
+from felixresp.tasks.execution import Delivery, Ending, Run
 from felixresp.tasks.worker.options import log
 from felixresp.worker.failures import keep_logging
 
 
+def label(job: Delivery) -> str:
+    """Return the start of a job's log line: its task, its ID and the attempt."""
+    name = _printable(f"{job.task[:200]} {job.job_id[:100]}")
+    return f"{name} attempt {job.attempt}"
+
+
 def log_start(run: Run) -> None:
     if log.isEnabledFor(logging.DEBUG) and not (run.refusal or run.earlier_error):
-        log.debug("%s started", _label(run))
+        log.debug("%s started", label(run.delivery))
 
 
 def log_end(run: Run, ending: Ending, took_s: float | None) -> None:
@@ -20,7 +26,7 @@ def log_end(run: Run, ending: Ending, took_s: float | None) -> None:
     failure = ending.failure
     if failure is None:
         why = f": {_printable(str(ending.wait))}" if ending.wait else ""
-        _info("%s %s%s%s", _label(run), ending.outcome, took, why)
+        _info("%s %s%s%s", label(run.delivery), ending.outcome, took, why)
         return
     delay_s = ending.settlement.delay_s or 0
     level, what = {
@@ -32,7 +38,7 @@ def log_end(run: Run, ending: Ending, took_s: float | None) -> None:
     error = failure.error
     trace = (type(error), error, error.__traceback__) if failure.has_trace else None
     summary = _printable(failure.summary)
-    log.log(level, "%s %s: %s", _label(run), what, summary, exc_info=trace)
+    log.log(level, "%s %s: %s", label(run.delivery), what, summary, exc_info=trace)
 
 
 def _info(text: str, *values: str) -> None:
@@ -49,11 +55,6 @@ def _info(text: str, *values: str) -> None:
             func=log_end.__name__,
         )
         log.handle(record)
-
-
-def _label(run: Run) -> str:
-    job = _printable(f"{run.message.task[:200]} {run.message.id[:100]}")
-    return f"{job} attempt {run.delivery.attempt}"
 
 
 def _printable(text: str) -> str:
