@@ -93,7 +93,7 @@ def run_tests(text: str, environment: dict[str, str], *options: str) -> str:
 
 
 def test_the_page_shows_tests_that_pass(environment: dict[str, str]) -> None:
-    assert "2 passed" in run_tests(EXAMPLE, environment)
+    assert "\n8 passed" in run_tests(EXAMPLE, environment, "-k", "not trio")
 
 
 def test_a_job_can_be_made_by_hand() -> None:

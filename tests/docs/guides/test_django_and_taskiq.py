@@ -1,0 +1,141 @@
+"""The examples for Django and taskiq do what their guide says."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import django
+import pytest
+import redis
+from taskiq.cli.worker.args import WorkerArgs
+
+from tests.docs.pages import Page
+from tests.support.repository import ROOT
+from tests.support.server_process import ServerProcess, environment
+from tests.support.waiting import until
+from tests.tasks.integrations.test_taskiq import dead_letters, working
+from tests.tasks.worker.conftest import Command
+
+PAGE = Page("guides/django-and-taskiq.md")
+OUTBOX = Page("guides/outbox.md")
+TASKS = "django.tasks" if django.VERSION >= (6, 1) else "django_tasks"
+# What the reader's project has already.
+SETTINGS = f"""
+INSTALLED_APPS = {["shop", "reports", *{TASKS} - {"django.tasks"}]}
+DATABASES = dict(default=dict(ENGINE="django.db.backends.sqlite3", NAME="shop.db"))
+TIME_ZONE = "Europe/Berlin"
+"""
+MODELS = """
+from django.db import models
+
+class Order(models.Model):
+    customer = models.TextField()
+"""
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("data")
+    with ServerProcess.start(directory, "--durability=none") as running:
+        yield running
+
+
+@pytest.fixture
+def client(server):
+    with redis.Redis.from_url(server.url, decode_responses=True) as connected:
+        connected.flushall()
+        yield connected
+
+
+@pytest.fixture
+def project(server, tmp_path):
+    """Has each example in the file that its first line names."""
+    files = defaultdict(str, {"mysite/settings.py": SETTINGS, "shop/models.py": MODELS})
+    for code in PAGE.blocks("python"):
+        if named := re.match(r"# (\w+/\w+\.py)", code):
+            files[named[1]] += code.replace("django.tasks", TASKS)
+    settings, files["shop/orders.py"] = OUTBOX.blocks("python", "Django")
+    (lock,) = OUTBOX.blocks("python", 'Avoid "database is locked" with SQLite')
+    files["mysite/with_outbox.py"] = files["mysite/settings.py"] + settings + lock
+    for name, code in files.items():
+        path = tmp_path / name
+        path.parent.mkdir(exist_ok=True)
+        path.with_name("__init__.py").touch()
+        path.write_text(code.replace("redis://localhost:6379", server.url))
+    return tmp_path
+
+
+def run_scenarios(project, settings, selection):
+    """Django can be set up only once in a process."""
+    shutil.copy(Path(__file__).with_name("django_scenarios.py"), project)
+    paths = filter(None, [str(ROOT), os.getenv("PYTHONPATH")])
+    variables = environment() | {
+        "DJANGO_SETTINGS_MODULE": settings,
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        "PYTEST_PLUGINS": "felixresp.pytest_plugin",
+        "PYTHONPATH": os.pathsep.join(paths),
+    }
+    command = [sys.executable, "-m", "pytest", "django_scenarios.py", "-k", selection]
+    subprocess.run(command, cwd=project, env=variables, check=True, timeout=120)
+
+
+@pytest.mark.slow
+def test_the_backend_and_a_plain_app(project, server, client):
+    run_scenarios(project, "mysite.settings", "not outbox")  # It creates the tables.
+    client.flushall()
+    client.xadd("default", {"task": "reports.tasks.count_orders"})
+    words = shlex.split(*PAGE.blocks("sh", "A plain App in Django"))[2:]
+
+    worker = Command(project, server.url, [*words, "--processes=1"])
+    try:
+        until(lambda: "attempt 1 done" in worker.log)
+    finally:
+        worker.stop()
+
+
+@pytest.mark.slow
+def test_the_backend_with_an_outbox(project):
+    run_scenarios(project, "mysite.with_outbox", "outbox")
+
+
+@pytest.mark.slow
+def test_taskiq_retries_until_a_permanent_error(server, client):
+    notify = AsyncMock(side_effect=[OSError, ValueError("no such order")])
+    names = {"__name__": __name__, "warehouse": AsyncMock(notify=notify)}
+    PAGE.run("taskiq", names, server.url)
+    arguments = WorkerArgs.from_cli(shlex.split(*PAGE.blocks("sh", "taskiq"))[2:])
+
+    async def main():
+        await names["notify_warehouse"].kiq(17)
+        async with working(names[arguments.broker.removeprefix("jobs:")]):
+            return await dead_letters(client, 1)
+
+    (letter,) = asyncio.run(main())
+
+    assert notify.await_count == 2
+    assert "ValueError: no such order" in letter["reason"]
+
+
+def test_the_brokers_keywords_become_group_settings(server, client):
+    names = {"__name__": __name__}
+    PAGE.run("taskiq", names, server.url)
+    PAGE.run("Change the backoff, or allow long jobs", names, server.url)
+
+    async def main():
+        await names["notify_warehouse"].kicker().with_broker(names["broker"]).kiq(17)
+        await names["broker"].shutdown()
+
+    asyncio.run(main())
+
+    get = "XGROUP CONFIG GET taskiq taskiq"
+    assert "fixed 5000" in str(client.execute_command(get, "backoff"))
+    assert "14400000" in str(client.execute_command(get, "follow-max-ms"))
