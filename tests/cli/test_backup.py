@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
-import shlex
 import subprocess
 import sys
 import threading
@@ -24,15 +22,14 @@ from felixresp.server.backups import Backups
 from felixresp.server.dataset import Dataset
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
+from tests.docs.rules import printed
 from tests.storage.harness import JournalHarness, small
 from tests.storage.postgresql.harness import PostgresHarness
 from tests.support import fork_server
 from tests.support.postgresql import ALONE
-from tests.support.repository import DOCS, ROOT
+from tests.support.repository import ROOT
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import WAIT_S, Deadline, until
-
-MANUAL = (DOCS / "operate/backup.md").read_text()
 
 
 def back_up(
@@ -67,9 +64,7 @@ def test_a_backup_of_a_busy_server_is_of_one_moment(tmp_path: Path) -> None:
         writer = threading.Thread(target=write, args=(server.port,))
         writer.start()
         assert begun.wait(WAIT_S)
-        rights = re.search(r"SETUSER (keeper .+)", MANUAL)
-        assert rights is not None
-        client.execute_command("ACL", "SETUSER", *shlex.split(rights[1]))
+        printed("keeper").create(client, name="keeper", password="SECRET")
         before = counted
         done = back_up(server, file, "keeper:SECRET@")
         stop.set()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path
@@ -11,12 +10,15 @@ from typing import Any, NamedTuple
 
 from redis import Redis
 
+from tests.docs.pages import Page
+from tests.docs.pasting import split
 from tests.support.repository import DOCS, ROOT
 
+GUIDE = Page("operate/acl.md")
 PASSWORD = "secret"
 # What a client library sends by itself, or if its URL says so.
 CONNECTING = {"ping", "select", "client|setinfo", "client|setname"}
-_LINE = re.compile(r"(?:ACL SETUSER|`user) (\w+) (on [^`]+)")
+_USER = re.compile(r"(?:ACL SETUSER|`user) ([\w-]+) (on (?:\\\n|[^`\n])+)")
 _GRANT = re.compile(r"(?<![^ (])\+@?[a-z]+(\|[a-z-]+)?(?![^ )])")
 
 
@@ -25,12 +27,19 @@ class Rule(NamedTuple):
     user: str  # Empty in running text.
     words: list[str]
 
-    def create(self, admin: Redis, *more: str) -> None:
-        """As the user ``printed``, in place of the one before."""
-        words = "reset", "on", f">{PASSWORD}", *self.words, *more
-        admin.execute_command("ACL", "SETUSER", "printed", *words)
+    def create(
+        self, admin: Redis, *more: str, name: str = "printed", password: str = PASSWORD
+    ) -> None:
+        """In place of an earlier user of that name."""
+        words = "reset", "on", f">{password}", *self.words, *more
+        admin.execute_command("ACL", "SETUSER", name, *words)
         admin.acl_log_reset()
         admin.config_resetstat()
+
+    def for_queues(self, *queues: str) -> Rule:
+        """Repeated for each of them in place of ``mail``, as the manual says."""
+        words = [word.replace("mail", one) for one in queues for word in self.words]
+        return self._replace(words=words)
 
     @property
     def commands(self) -> set[str]:
@@ -40,22 +49,32 @@ class Rule(NamedTuple):
 
 
 def _rules(page: Path) -> Iterator[Rule]:
-    for line in page.read_text().replace("\\|", "|").splitlines():
-        if match := _LINE.search(line):
-            words = [word for word in shlex.split(match[2]) if word[0] != ">"]
-            yield Rule(page.stem, match[1], words)
-            continue
-        row = re.match(r"\| (\w+) \| `", line)
-        for span in filter(_GRANT.search, re.findall("`([^`]+)`", line)):
-            yield Rule(page.stem, row[1] if row else "", span.split())
+    """Whole users, and the rules in running text."""
+    text = page.read_text().replace("\\|", "|")
+    for user, rules in _USER.findall(text):
+        (words,) = split(rules)
+        yield Rule(page.stem, user, [word for word in words if word[0] != ">"])
+    for span in re.findall("`([^`\n]+)`", text):
+        if _GRANT.search(span) and not _USER.search(f"`{span}"):
+            yield Rule(page.stem, "", span.split())
 
 
 _PAGES = [ROOT / "README.md", *sorted(DOCS.rglob("*.md"))]
 RULES = [rule for page in _PAGES for rule in _rules(page)]
 
 
-def printed(page: str, user: str) -> Rule:
-    return next(rule for rule in RULES if rule[:2] == (page, user))
+def printed(user: str) -> Rule:
+    """A user of operate/acl.md."""
+    (rule,) = (rule for rule in RULES if rule[:2] == ("acl", user))
+    return rule
+
+
+def extended(heading: str) -> Rule:
+    """A user with the rules that the commands under this heading add to it."""
+    commands = split(*GUIDE.blocks("sh", heading))
+    (user,) = {words[3] for words in commands}
+    more = [word for words in commands for word in words[4:]]
+    return Rule(heading, user, printed(user).words + more)
 
 
 def signed_in(url: str) -> str:

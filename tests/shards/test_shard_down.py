@@ -30,6 +30,7 @@ from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.application import Application
 from felixresp.worker import Worker
 from tests.celery.running import Shop
+from tests.docs.rules import printed
 from tests.router.running import Plain
 from tests.shards import outage_app
 from tests.shards.nodes import Node, key_in
@@ -146,12 +147,8 @@ def fill(client, key):
 
 def add_users(client):
     """The manual's, without passwords. Its queue ``mail`` stands for any."""
-    dashboard = (ROOT / "docs/operate/dashboard.md").read_text()
-    users = re.findall(r"(?m)^ACL SETUSER (\w+) on >\w+ (.*)", dashboard)
-    tasks = (ROOT / "docs/reference/job-format.md").read_text()
-    users += re.findall(r"(?m)^\| (worker|producer) \| `(~.*)` \|", tasks)
-    for name, rules in users:
-        words = rules.replace("\\", "").replace("mail", "?*").split()
+    for user in "viewer", "ops", "prometheus", "task-worker", "task-producer":
+        name, words = user.removeprefix("task-"), printed(user).for_queues("?*").words
         client.execute_command("ACL SETUSER", name, "on", "nopass", *words)
 
 

@@ -242,11 +242,11 @@ def test_rights_as_the_manual_has_them(queue: Queue, call: Calls) -> None:
     call.environment["FELIXRESP_URL"] = f"redis://ann@{HOST}:{port}"
     call.environment["FELIXRESP_PASSWORD"] = "secret"
 
-    queue.ask("ACL SETUSER ann >secret", *printed("dashboard", "viewer").words)
+    queue.ask("ACL SETUSER ann >secret", *printed("viewer").words)
     for words in calls:
         assert call(*words).stderr == "", words
     assert "NOPERM" in call(*change).stderr
-    queue.ask("ACL SETUSER ann reset >secret", *printed("dashboard", "ops").words)
+    queue.ask("ACL SETUSER ann reset >secret", *printed("ops").words)
     assert call.lines(*change) == ["1 redriven."]
 
 

@@ -6,22 +6,31 @@ The jobs of the task API's users are in tests/tasks/worker/test_permissions.py.
 from __future__ import annotations
 
 from base64 import b64encode
+from contextlib import closing
 
 import pytest
 from redis import Redis, RedisCluster
+from redis.sentinel import Sentinel
 
 from felixresp.cli import main
+from felixresp.tasks import current_job
+from felixresp.tasks.testing import InlineWorker
+from tests.docs.pasting import paste, split
 from tests.docs.rules import (
+    GUIDE,
     PASSWORD,
     RULES,
     Rule,
     allowed,
     denied,
+    extended,
     printed,
     signed_in,
     used,
 )
+from tests.support.needs import needs
 from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.waiting import WAIT_S
 from tests.tools.jobs.joins import suspended_parent
 from tests.tools.web.jobs import bury
 from tests.tools.web.reader import Reader
@@ -39,16 +48,27 @@ HARMLESS = {
     "xworkers|list",
     "xworkers|get",
 }
-# In running text: the commands that a page grants besides, on any key or none.
-BESIDES = {
-    "scripts": ("eval", "fcall", "script|load", "script|exists"),
-    "high-availability": (
+SCRIPTS = "eval", "fcall", "script|load", "script|exists"
+# By heading: the commands that are added to a user, on any key or none.
+ADDED = {
+    "Scripts and functions": SCRIPTS,
+    "Cluster clients": (
         "command|",
         *(f"cluster|{n}" for n in ("slots", "shards", "nodes", "info")),
     ),
-    "backup": ("backup",),
-    "dashboard": ("lindex",),  # Any list may be a framework's queue.
+    "Sentinel clients": (),
 }
+# The same by user, and by page for rules in running text.
+BESIDES = ADDED | {
+    "scripts": SCRIPTS,
+    "keeper": ("backup",),
+    "viewer": ("lindex",),  # Any list may be a framework's queue.
+    "ops": ("lindex",),
+}
+USERS = [
+    *("task-worker", "task-producer", "task-sender", "producer", "worker", "operator"),
+    *("viewer", "ops", "prometheus", "keeper"),
+]
 # The dashboard's users in the manual of 0.3.0.
 RELEASED = {
     "viewer": "~* +xoverview +xexplain +xrange +xgroup|describe +xgroup|workers"
@@ -66,8 +86,14 @@ def cluster_port():
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory, cluster_port):
+def sentinel_port():
+    return free_port()
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory, cluster_port, sentinel_port):
     flags = "--durability", "none", f"--redirect-port={cluster_port}"
+    flags += (f"--sentinel-port={sentinel_port}",)
     with ServerProcess.start(tmp_path_factory.mktemp("data"), *flags) as running:
         yield running
 
@@ -98,16 +124,93 @@ def mail(admin):
 
 def test_each_user_of_the_manual_has_a_test():
     assert [rule[:2] for rule in RULES if rule.user] == [
-        *(("acl", user) for user in ("worker", "producer", "operator")),
-        ("backup", "keeper"),
-        *(("dashboard", user) for user in ("viewer", "ops", "prometheus")),
-        *(("job-format", user) for user in ("worker", "producer", "sender")),
+        *(("acl", user) for user in USERS),
+        ("acl", "ann"),
         ("settings", "alice"),
     ]
 
 
+@needs("redis-cli", "bash")
+@pytest.mark.parametrize("shell", ["bash", "sh"])
+def test_pasting_the_page_gives_the_users_that_are_tested(
+    server, admin, tmp_path, shell
+):
+    blocks = [code for code in GUIDE.blocks("sh") if "SETUSER" in code]
+    added = [word for heading in ADDED for word in extended(heading).words]
+    admin.acl_deluser(*USERS)
+
+    assert paste("".join(blocks), tmp_path, server.port, shell) == "OK\n" * len(blocks)
+
+    assert list(tmp_path.iterdir()) == []  # No password became a redirection.
+    for user in USERS:
+        more = added if user == "producer" else []
+        printed(user).create(admin, *more, password=f"{user}-secret")
+        users = {line.split()[1]: line.split()[2:] for line in admin.acl_list()}
+        assert sorted(users[user]) == sorted(users["printed"])
+        for harm in (
+            "FLUSHALL",
+            "FLUSHDB",
+            "SWAPDB 0 1",
+            "FUNCTION FLUSH",
+            "SCRIPT FLUSH",
+        ):
+            assert "no permissions" in admin.acl_dryrun(user, *harm.split())
+
+
+@needs("redis-cli", "bash")
 @pytest.mark.slow
-@pytest.mark.parametrize("rule", RULES, ids=lambda rule: f"{rule.page}-{rule.user}")
+def test_saved_users_survive_a_restart(tmp_path):
+    prepare, save = GUIDE.blocks("sh", "The ACL file")
+    make_file, start = prepare.splitlines()
+    arguments = (
+        tmp_path / "felixresp-data",
+        *split(start)[0][1:],
+        "--requirepass=SECRET",
+    )
+    blocks = (
+        *GUIDE.blocks("sh", "Before you begin"),
+        *GUIDE.blocks("sh", "Backups"),
+        save,
+    )
+    paste(make_file, tmp_path, 0)
+
+    with ServerProcess.start(*arguments) as server:
+        paste("".join(blocks), tmp_path, server.port)
+
+    with (
+        ServerProcess.start(*arguments) as server,
+        Redis(HOST, server.port, username="keeper", password="keeper-secret") as client,
+    ):
+        assert client.ping()
+
+
+def test_a_worker_with_the_rule_twice_runs_a_workflow_in_two_queues(server, admin):
+    rule = printed("task-worker").for_queues("mail", "orders")
+    rule.create(admin, name=rule.user, password="task-worker-secret")
+    (code,) = GUIDE.blocks("python", "A task worker")
+    names = {}
+    exec(code.replace("localhost:6379", f"{HOST}:{server.port}"), names)
+
+    with closing(names["app"]) as app:
+
+        @app.task(queue="mail", name="send")
+        def send():
+            return 7
+
+        @app.task(queue="orders", name="order")
+        def order():
+            return current_job().gather("send", [send.prepare()])
+
+        job = order.enqueue()
+        InlineWorker(app).run_until_empty()
+        assert job.result(timeout=0) == [7]
+    assert denied(admin) == {"scan"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "rule", [*RULES, *map(extended, ADDED)], ids=lambda rule: f"{rule.page}-{rule.user}"
+)
 def test_no_rule_reaches_beyond_its_queues(admin, rule):
     rule.create(admin)
     on_any = allowed(admin, "session")
@@ -116,7 +219,7 @@ def test_no_rule_reaches_beyond_its_queues(admin, rule):
     assert not on_queues & RUINOUS
     if "~*" in rule.words:  # A key that is no stream is safe from these.
         on_any = {name for name in on_any if not name.startswith("x")}
-    besides = BESIDES.get(rule.page, ())
+    besides = BESIDES.get(rule.page) or BESIDES.get(rule.user, ())
     assert {name for name in on_any if not name.startswith(besides)} <= HARMLESS
 
 
@@ -149,7 +252,7 @@ def operate(client, key, group):
 def test_a_client_with_health_checks_does_its_job(server, admin, user, job, refused):
     admin.xadd(KEY, {"job": "resize"}, id="1-0")
     admin.xgroup_create(KEY, GROUP, id="0")
-    rule = printed("acl", user)
+    rule = printed(user)
     rule.create(admin)
     options = {"client_name": "me", "health_check_interval": 60, **LOGIN}
 
@@ -175,7 +278,7 @@ def test_the_short_examples_can_work(server, admin, rule):
 
 
 def test_a_cluster_client_finds_the_server(admin, cluster_port):
-    printed("high-availability", "").create(admin, *printed("acl", "producer").words)
+    extended("Cluster clients").create(admin)
 
     with RedisCluster(HOST, cluster_port, **LOGIN) as client:
         produce(client, KEY, GROUP)
@@ -183,8 +286,25 @@ def test_a_cluster_client_finds_the_server(admin, cluster_port):
     assert denied(admin) == set()
 
 
+def test_a_sentinel_client_finds_the_server(admin, sentinel_port):
+    rule = extended("Sentinel clients")
+    rule.create(admin)
+    sentinel = Sentinel([(HOST, sentinel_port)], sentinel_kwargs=LOGIN)
+
+    with sentinel.master_for("mymaster", **LOGIN) as client:
+        produce(client, KEY, GROUP)
+    with sentinel.sentinels[0] as client, client.pubsub() as news:
+        for question in "GET-MASTER-ADDR-BY-NAME", "SENTINELS":  # As ioredis asks.
+            client.execute_command("SENTINEL", question, "mymaster")
+        news.subscribe("+switch-master")
+        assert news.get_message(timeout=WAIT_S)["type"] == "subscribe"
+
+    assert denied(admin) == set()
+    assert rule.commands <= used(admin)
+
+
 def test_a_script_runs(server, admin):
-    printed("scripts", "").create(admin, *printed("acl", "producer").words)
+    extended("Scripts and functions").create(admin)
 
     with Redis(HOST, server.port, **LOGIN) as client:
         assert client.register_script("return 1")() == client.eval("return 1", 0) == 1
@@ -193,7 +313,7 @@ def test_a_script_runs(server, admin):
 
 
 def test_the_keeper_makes_a_backup(server, admin, tmp_path):
-    rule = printed("backup", "keeper")
+    rule = printed("keeper")
     rule.create(admin)
 
     assert main(["backup", signed_in(server.url), str(tmp_path / "file")]) == 0
@@ -203,7 +323,7 @@ def test_the_keeper_makes_a_backup(server, admin, tmp_path):
 
 @pytest.mark.usefixtures("mail")
 def test_prometheus_reads_the_metrics(server, admin):
-    printed("dashboard", "prometheus").create(admin)
+    printed("prometheus").create(admin)
     login = b64encode(f"printed:{PASSWORD}".encode()).decode()
 
     with Reader(server.url) as reader:
@@ -219,7 +339,7 @@ def test_the_tools_show_everything(server, admin, mail, user):
     parent = suspended_parent(admin, 3)[0]
     admin.set("{busy}:result:2-0", '{"status":"SUCCESSFUL","return_value":7}')
     admin.rpush("celery", "job")
-    rule = printed("dashboard", user)
+    rule = printed(user)
     rule.create(admin)
     dead, busy = "key=mail&group=senders", "key=busy&group=workers"
     pages = [
@@ -284,7 +404,7 @@ def test_the_users_of_the_last_release_keep_their_pages(server, admin, mail, use
 @pytest.mark.slow
 @pytest.mark.usefixtures("mail")
 def test_ops_changes_jobs(server, admin):
-    printed("dashboard", "ops").create(admin)
+    printed("ops").create(admin)
     admin.execute_command("XCRON SET busy report @yearly FIELDS task report")
     commands = [
         "cron run busy report",

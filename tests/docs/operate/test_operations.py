@@ -1,4 +1,4 @@
-"""What the pages for operators say about the service, the log, INFO and TLS."""
+"""What the pages for operators say about the service, the log and INFO."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from felixresp.config import VARIABLES
 from tests.docs.terminal import Terminal
 from tests.support.needs import needs
 from tests.support.repository import DOCS, ROOT
-from tests.support.server_process import ServerProcess, free_port
+from tests.support.server_process import ServerProcess
 
 SERVICE = ROOT / "examples" / "felixresp.service"
 LOG = (DOCS / "reference/log-messages.md").read_text()
@@ -110,6 +110,7 @@ def test_the_service_starts_with_flags_that_exist() -> None:
         "docs/install.md",
         "docs/operate/monitoring.md",
         "docs/operate/security.md",
+        "docs/reference/tools.md",
     ],
 )
 def test_variables_for_containers_and_services_are_settings(file: str) -> None:
@@ -120,7 +121,7 @@ def test_variables_for_containers_and_services_are_settings(file: str) -> None:
 
 
 def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
-    page = (DOCS / "operate/monitoring.md").read_text()
+    page = (DOCS / "reference/metrics.md").read_text()
     rows = re.findall(r"^\| `(INFO [a-z]+)` \| `([a-z_]+)", page, re.MULTILINE)
 
     with ServerProcess.start(tmp_path) as server:
@@ -134,24 +135,3 @@ def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
 
     assert rows
     assert set(rows) <= shown
-
-
-@needs("openssl", "redis-cli")
-@pytest.mark.slow
-def test_the_commands_of_tls_give_a_server_that_answers(tmp_path: Path) -> None:
-    page = (DOCS / "operate/security.md").read_text()
-    section = page[page.index("\n## TLS") : page.index("In redis-py and ioredis")]
-    *making, starting, asking = re.findall("^    (.+)", section, re.MULTILINE)
-    port = str(free_port())
-    asking = asking.replace("PING", f"-p {port} PING")
-    flags = starting.replace("6379", port).split()[1:]
-    making = ["set -e", *making]
-    subprocess.run(["bash", "-c", "\n".join(making)], cwd=tmp_path, check=True)
-    files = [str(tmp_path / word) if "." in word else word for word in flags]
-
-    with ServerProcess.start(tmp_path / "data", *files):
-        told = subprocess.run(
-            asking.split(), cwd=tmp_path, capture_output=True, check=True
-        )
-
-    assert told.stdout == b"PONG\n"

@@ -3,6 +3,7 @@
 tests/kubernetes follows them too, with one server, workers and probes.
 """
 
+import shlex
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from itertools import pairwise
@@ -49,7 +50,7 @@ class Servers:
         until(self._are_ready)
 
     def run(self, password, command):
-        return until(lambda: ask(self._all[0], password, *command.split()))
+        return until(lambda: ask(self._all[0], password, *shlex.split(command)))
 
     def check_refuse(self, password):
         for server in self._all:

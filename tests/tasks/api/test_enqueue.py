@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import socket
 import subprocess
 import sys
@@ -16,8 +15,8 @@ from redis.crc import key_slot
 
 from felixresp.tasks import App, JobCancelled, JobStatus, QueueFull, connection
 from felixresp.worker import partition_keys
+from tests.docs.rules import printed
 from tests.support.replies import as_dict
-from tests.support.repository import DOCS
 from tests.support.waiting import until
 
 HOUR = timedelta(hours=1)
@@ -354,9 +353,7 @@ def test_a_script_names_its_tasks_as_the_worker_will_and_loads_no_server(tmp_pat
 
 
 def test_the_manuals_permissions_suffice(app, echo, client, server, worker):
-    page = (DOCS / "reference/job-format.md").read_text()
-    rules = re.search(r"\| worker \| `(.*)`", page)[1].replace("\\", "").split()
-    client.execute_command("ACL", "SETUSER", "worker", "reset", "on", ">secret", *rules)
+    printed("task-worker").create(client, name="worker")
     app.url = server.url.replace("//", "//worker:secret@")
     app.cron("0 3 * * *", queue="mail")(lambda: None)
 

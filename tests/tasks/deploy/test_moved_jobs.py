@@ -154,7 +154,7 @@ def test_a_job_in_its_own_queue_needs_no_search(app, old, worker, monkeypatch):
 def test_a_producer_may_have_only_one_queue(old, new, client, server):
     hidden = old.enqueue()
     new.app.configure_queue("old", partitions=2)
-    printed("job-format", "producer").create(client)
+    printed("task-producer").create(client)
     new.app.url = signed_in(server.url)
     job = new.enqueue()
 

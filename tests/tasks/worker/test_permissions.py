@@ -1,4 +1,4 @@
-"""The users of docs/reference/job-format.md can do their jobs, and nothing else."""
+"""The task users of docs/operate/acl.md can do their jobs, and nothing else."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.tasks.worker import permitted
 
 APP = "tests.tasks.worker.permitted:app"
 WORKER, PRODUCER, SENDER = (
-    printed("job-format", user) for user in ("worker", "producer", "sender")
+    printed(f"task-{user}") for user in ("worker", "producer", "sender")
 )
 _WIDE = "+@consume +@write +@read +@transaction +xgroup|create +xgroup|config"
 LAST_RELEASE = Rule("", "", f"~mail* ~{{mail}}:* {_WIDE}".split())
@@ -146,20 +146,13 @@ def test_djangos_backend_needs_no_more(server, admin):
     backend = django_project.tasks.default_task_backend.app
     backend.url = signed_in(server.url)
 
-    def for_both_queues(rule):
-        words = []
-        for word in rule.words:
-            other = word.lstrip("(").replace("mail", "default")
-            words += [word, other] if "mail" in word else [word]
-        return rule._replace(words=words)
-
-    for_both_queues(PRODUCER).create(admin)
+    PRODUCER.for_queues("mail", "default").create(admin)
     result = django_project.greet.enqueue("ann")
     assert denied(admin) <= SEARCH
-    for_both_queues(WORKER).create(admin)
+    WORKER.for_queues("mail", "default").create(admin)
     InlineWorker(backend).run_until_empty()
     assert denied(admin) <= SEARCH
-    for_both_queues(PRODUCER).create(admin)
+    PRODUCER.for_queues("mail", "default").create(admin)
     result.refresh()
     backend.close()
 

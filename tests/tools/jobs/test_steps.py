@@ -2,16 +2,14 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 
 from felixresp.client import round_trips
 from felixresp.tools.queries import steps
 from felixresp.tools.queries.bulk import scan_page
+from tests.docs.rules import printed
 from tests.tools.jobs.joins import JOB_ID, KEY, OUTCOMES, STEP, WAITS, suspended_parent
-
-GUIDE = Path(__file__).parents[3] / "docs" / "operate" / "dashboard.md"
 
 
 @pytest.fixture
@@ -25,8 +23,7 @@ def page_of(reader, id_, key="albums"):
 
 def sign_in_as(reader, redis, user):
     """With the rules that the manual gives."""
-    rules = re.search(f"ACL SETUSER {user} on >\\w+ (.*)", GUIDE.read_text())[1]
-    words = re.findall(r"\(.*?\)|\S+", rules)
+    words = printed(user).words
     redis.execute_command("ACL SETUSER", user, "reset", "on", ">pw", *words)
     reader.sign_in(user, "pw")
 

@@ -17,9 +17,9 @@ from felixresp.tasks import App, ChildFailed, current_job
 from felixresp.tasks.testing import InlineWorker
 from felixresp.tools.queries.queues import letter_change
 from felixresp.tools.queries.queues.restart import Restart
-from tests.tools.jobs.test_steps import GUIDE, page_of, sign_in_as
+from tests.docs.rules import printed
+from tests.tools.jobs.test_steps import page_of, sign_in_as
 
-FORMAT = GUIDE.parents[1] / "reference" / "job-format.md"
 ASK = "/ask?do=redrive&key=pay&group=workers&which=match"
 WANTED = ["lenient", "lenient waits", "nested", "no child", "plain", "sibling"]
 ORPHANS = ["caught", "caught nested waits", "caught waits", "discarded"]
@@ -103,8 +103,7 @@ def url_for(server, redis, rules):
 
 
 def cancel_as_producer(server, redis, job, *queues):
-    rule = re.search(r"\| producer \| `(.*)`", FORMAT.read_text())[1].replace("\\", "")
-    rules = " ".join(rule.replace("mail", queue) for queue in queues)
+    rules = " ".join(printed("task-producer").for_queues(*queues).words)
     with closing((shop := Shop(url_for(server, redis, rules))).app):
         assert shop.order.get_result(job.id).cancel(any_state=True)
 

@@ -1,18 +1,16 @@
 """The tools name the other databases that have queues."""
 
 import json
-import re
 import socket
-from pathlib import Path
 
 import pytest
 from redis import Redis
 
+from tests.docs.rules import printed
 from tests.support.server_process import HOST
 from tests.support.waiting import until
 
 SAID = "Database 2 has 1 queue (celery), with 350 waiting jobs"
-MANUAL = Path(__file__).parents[3] / "docs/operate/dashboard.md"
 
 
 @pytest.fixture(autouse=True)
@@ -54,8 +52,7 @@ def test_whatever_finds_nothing_names_it(call, reader):
 
 @pytest.mark.usefixtures("mail")
 def test_a_viewer_sees_it_beside_this_databases_queues(call, reader, redis, server):
-    (rule,) = re.findall(r"^ACL SETUSER viewer .*", MANUAL.read_text(), re.MULTILINE)
-    redis.execute_command(*rule.split())
+    printed("viewer").create(redis, name="viewer", password="LOOK")
     url = server.url.replace("//", "//viewer:LOOK@")
 
     for text in (

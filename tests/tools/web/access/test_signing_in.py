@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 import pytest
@@ -11,7 +10,7 @@ from redis import Redis
 from felixresp.clock import SystemClock
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.rate_limit import TRIES
-from tests.support.repository import DOCS
+from tests.docs.rules import printed
 from tests.support.server_process import ServerProcess
 from tests.tools.web.jobs import bury, is_connected
 from tests.tools.web.reader import Reader
@@ -19,18 +18,17 @@ from tests.tools.web.reader import Reader
 LETTERS = "/dead?key=mail&group=senders"
 
 
-MANUAL = (DOCS / "operate/dashboard.md").read_text()
-
-
 @pytest.fixture
 def closed(redis: Redis) -> Redis:
     """A server that wants to know who asks, with the users of the manual."""
     bury(redis, "mail", "senders", ["no such address"])
     ask = redis.execute_command
-    users = re.findall(r"(?m)^ACL SETUSER (.+)$", MANUAL)
-    assert len(users) == 3
-    for user in users:
-        ask("ACL", "SETUSER", *user.split())
+    for user, password in (
+        ("viewer", "LOOK"),
+        ("ops", "SECRET"),
+        ("prometheus", "SCRAPE"),
+    ):
+        ask("ACL", "SETUSER", user, f">{password}", *printed(user).words)
     ask("ACL", "SETUSER", "stranger", "on", ">far", "~other:*", "+@consume", "+@read")
     ask("ACL", "SETUSER", "default", "resetpass", ">first")
     return redis
