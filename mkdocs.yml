@@ -1,6 +1,7 @@
 # The manual as a site: `pip install -r docs/requirements.txt && mkdocs build --strict`,
 # or `tox -e docs`. Both fail on any warning.
 site_name: felixresp
+use_directory_urls: false  # So that site/index.html works without a web server.
 
 theme:
   name: material
@@ -8,6 +9,7 @@ theme:
   features:
     - content.code.copy
     - navigation.footer
+    - navigation.indexes
     - navigation.tabs
     - search.highlight
     - toc.follow
@@ -46,15 +48,14 @@ plugins:
             docstring_section_style: list
             # A page lists the public members, since some internals have no underscore.
             members: false
+            annotations_path: source
             line_length: 80
             separate_signature: true
             show_bases: false
             show_overloads: false
             show_root_full_path: false
             show_root_heading: true
-            show_signature_annotations: true
             show_source: false
-            signature_crossrefs: true
 
 validation:
   omitted_files: warn

@@ -136,7 +136,7 @@ def names(felixresp_url):
     names["smtp"].send.return_value = None
     Page("reference/python/README.md").run(None, names, felixresp_url)
     current = celery.current_app._get_current_object()
-    deadline = Timer(REPLY_TIMEOUT_S, lambda: names["worker"].stop())
+    deadline = Timer(REPLY_TIMEOUT_S, lambda: names["worker"].stop())  # noqa: PLW0108  # The example defines it.
     deadline.start()
     yield names
     deadline.cancel()
