@@ -1,0 +1,364 @@
+"""The commands in the operator's guides print and do what the pages say."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from contextlib import closing
+
+import pytest
+from redis import Redis
+
+from felixresp.cli import flags
+from felixresp.cli.subcommands import SUBCOMMANDS
+from felixresp.tools.web.access.public_url import PublicURL
+from tests.docs.operate.shop import Shop
+from tests.docs.operate.transcripts import Shell
+from tests.docs.pages import Page
+from tests.docs.program import Program
+from tests.storage.repair.samples import Layout, repair
+from tests.support.needs import needs
+from tests.support.repository import ROOT
+from tests.support.server_process import HOST, ServerProcess
+from tests.support.waiting import WAIT_S, until
+from tests.tools.web.reader import Reader
+
+COMMANDS = Page("operate/command-line.md")
+DASHBOARD = Page("operate/dashboard.md")
+FINDING = Page("operate/finding.md")
+MANY = Page("operate/many-jobs.md")
+MONITORING = Page("operate/monitoring.md")
+OPERATIONS = Page("operate/operations.md")
+REPAIR = Page("operate/repair.md")
+STATISTICS = Page("operate/task-statistics.md")
+EXPORTS = """
+import asyncio
+from felixresp.tasks import App
+
+app = App({url!r})
+
+@app.task(queue="exports")
+async def export(year: int) -> None:
+    print("started")
+    try:
+        await asyncio.Event().wait()
+    finally:
+        print("ended")
+"""
+EXPORT = "XADD exports * task shop.export args [2030] id export-2030"
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with ServerProcess.start(tmp_path_factory.mktemp("data")) as running:
+        yield running
+
+
+@pytest.fixture
+def shop(server):
+    with Redis(HOST, server.port, decode_responses=True, protocol=2) as client:
+        client.flushall()
+        client.config_set("maxmemory", 0, "maxmemory-expire-results", "no")
+        yield Shop(client, server.url)
+
+
+@pytest.fixture
+def shell(server):
+    return Shell(server)
+
+
+def test_looking_at_a_queue(shop, shell):
+    shop.every_state()
+    shop.redis.set("{mail}:result:order-16", '{"status":"SUCCESSFUL","return_value":7}')
+
+    shell.check(COMMANDS, "See which queues need attention")
+    assert shell.status == 3
+    shell.check(COMMANDS, "Find out what holds a queue up")
+    shell.check(COMMANDS, "Find failed jobs")
+    shell.check(COMMANDS, "Browse and change jobs")
+    shell.check(COMMANDS, "Search for a job")
+    shell.check(FINDING, "Find a job by its ID")
+    shell.check(FINDING, "See what each worker is running")
+    for printed in shell.run_all(FINDING, "See what each worker is running"):
+        assert "eve@example.com" in printed
+
+
+def test_changing_single_jobs(shop, shell):
+    shop.every_state()
+
+    shell.check(COMMANDS, "Redrive or discard dead letters")
+    assert (shop.count("dead"), shop.count("waiting")) == (0, 3)
+    shell.check(COMMANDS, "Run or cancel a job")
+    assert (shop.count("scheduled"), shop.count("waiting")) == (0, 4)
+    assert "CANCELLED" in shop.redis.get("{mail}:result:mail-gus")
+    shell.check(COMMANDS, "Enqueue a job by hand")
+    shell.check(COMMANDS, "Pause a queue")
+    assert len(shop.ask("XPOLL mail workers web-1 COUNT 10")) == 5
+
+
+@pytest.mark.parametrize(
+    ("heading", "effects"),
+    [
+        ("Redrive only the children that are still wanted", ["charged 18"]),
+        ("Run a workflow again from the start", ["reserved 18", "charged 18"]),
+    ],
+)
+def test_redriving_workflows(shop, shell, heading, effects):
+    worker, done = shop.failed_orders()
+
+    shell.check(COMMANDS, heading)
+    worker.run_until_empty()
+
+    assert done == effects
+    assert "SUCCESSFUL" in shop.redis.get("{orders}:result:order-18")
+    assert shop.count("dead", "payments") == 1
+
+
+def test_a_list_is_shown(shop, shell):
+    shop.redis.lpush("celery", *range(350))
+
+    shell.check(COMMANDS, "Check queues that are lists")
+
+
+@needs("jq")
+def test_the_script_counts_dead_letters(shop, shell):
+    shop.every_state()
+    line = COMMANDS.blocks("sh", "Use the commands in scripts")[1]
+    command, _, rest = line.partition(" | ")
+
+    counts = subprocess.check_output(
+        rest, shell=True, input=shell.run(command), text=True, timeout=WAIT_S
+    )
+
+    assert counts.split() == ["3", "web-1"]
+
+
+def test_the_statistics_name_the_failing_tasks(shop, shell):
+    shop.outage()
+
+    shell.check(STATISTICS, "Find out which task is failing")
+    shell.check(STATISTICS, "Check a task after a deploy")
+    for heading in ("Find out why jobs are late", "Find failing jobs after a restart"):
+        assert all("shop.send" in text for text in shell.run_all(STATISTICS, heading))
+
+
+def test_changing_many_jobs(shop, shell):
+    shop.outage()
+
+    shell.check(MANY, "See what is failing")
+    shell.check(MANY, "Retry jobs after an outage")
+    assert (shop.count("retrying"), shop.count("waiting")) == (5, 40)
+    shell.check(MANY, "Set failing jobs aside")
+    assert (shop.count("dead"), shop.count("waiting")) == (4, 41)
+    assert "FAILED" in shop.redis.get("{mail}:result:mail-buyer2")
+
+
+def test_cancelling_a_flood_spares_other_jobs(shop, shell):
+    shop.queue("mail")
+    flood = shop.redis.pipeline()
+    for _ in range(500):
+        flood.xadd("mail", {"task": "shop.newsletter"})
+    flood.execute()
+    other = shop.mail("ann")
+
+    shell.check(MANY, "Cancel a flood")
+
+    assert [entry for entry, _ in shop.redis.xrange("mail")] == [other]
+
+
+def test_cancelling_in_every_state(shop, shell):
+    shop.every_state()
+    shop.mail("hal", run_after="+3600000")
+
+    shell.run_all(MANY, "Cancel a task's jobs in every state")
+
+    left = shell.run("felixresp jobs list mail --task shop.send --json").splitlines()
+    assert {json.loads(job)["state"] for job in left} == {"running", "dead"}
+
+
+def test_a_cancelled_job_is_listed_while_it_runs(shop, shell):
+    shop.queue("exports")
+    shop.ask(EXPORT)
+    shop.ask("XPOLL exports workers web-1 CANCELLABLE")
+
+    shell.check(FINDING, "Cancel a running job")
+
+    assert shop.redis.xlen("exports") == 0
+    assert "CANCELLED" in shop.redis.get("{exports}:result:export-2030")
+
+
+@pytest.mark.slow
+def test_a_kill_ends_the_code(shop, shell, tmp_path):
+    (tmp_path / "shop.py").write_text(EXPORTS.format(url=shop.url))
+    shop.ask(EXPORT)
+    command = ["-m", "felixresp", "worker", "shop:app"]
+
+    with closing(Program(command, "log", tmp_path)) as worker:
+        assert worker.said(1) == ["started"]
+        shell.check(FINDING, "Kill a job that does not stop")
+        assert worker.said(1) == ["ended"]
+
+
+def test_a_cron_run_that_died_is_shown_and_repeated(shop, shell):
+    shop.queue("reports")
+    name = "shop.daily_report"
+    shop.ask("XCRON SET reports", name, "0 3 * * *", "FIELDS", "task", name)
+    entry = shop.ask("XCRON RUN reports", name)
+    shop.ask("XPOLL reports workers web-1")
+    reason = "OperationalError: connection refused"
+    shop.ask(f"XNACK reports workers FATAL IDS 1 {entry} REASON", reason)
+
+    shell.check(FINDING, "Check your cron schedules")
+    shell.check(FINDING, "Run a schedule now")
+
+    assert shop.count("waiting", "reports") == 1
+
+
+def test_monitoring(shop, shell):
+    before = shop.redis.info("groups")["entries_dead"]  # Of the other tests.
+    shop.every_state()
+
+    shell.check(MONITORING, "Check that the server is up")
+    shell.check(MONITORING, "Prometheus and Grafana")
+    dead = shop.redis.info("groups")["entries_dead"]
+    shell.stand_ins[f"entries_dead:{dead - before}"] = f"entries_dead:{dead}"
+    shell.check(MONITORING, "Monitor without Prometheus")
+    slow, commands, commits = shell.run_all(MONITORING, "Find slow commands")
+    assert not slow.startswith("(error)")
+    assert "cmdstat_xadd:" in commands
+    assert "commits_usec:" in commits
+    for printed in shell.run_all(OPERATIONS, "Size a server"):
+        assert re.match(r"used_\w+:[1-9]", printed)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the probes need Linux")
+def test_the_probes_pass(shell):
+    shell.check(MONITORING, "Liveness and readiness")
+
+
+def test_autoscaling_counts_only_what_workers_can_run(shop, shell):
+    shop.every_state()
+    shop.redis.lpush("celery", *range(350))
+
+    def value(query):
+        lines = shell.run("curl -s http://127.0.0.1:8379/metrics").splitlines()
+        values = dict(line.rsplit(" ", 1) for line in lines if line)
+        return sum(float(values[x]) for x in re.findall(r"\w+{.*?}", query))
+
+    of_stream, of_list = MONITORING.blocks("promql")
+    assert (value(of_stream), value(of_list)) == (2, 350)
+    shop.ask("XGROUP PAUSE mail workers")
+    assert value(of_stream) == 1
+
+
+@needs("promtool")
+@pytest.mark.slow
+def test_prometheus_takes_the_configuration(tmp_path):
+    shutil.copy(ROOT / "examples/alerts.yml", tmp_path)
+    file = tmp_path / "prometheus.yml"
+    file.write_text(*MONITORING.blocks("yaml"))
+
+    subprocess.run(["promtool", "check", "config", file], check=True, timeout=WAIT_S)
+
+
+@pytest.mark.parametrize("remedy", ["When memory is full", "Let results expire early"])
+def test_each_remedy_for_full_memory_helps(shop, shell, remedy):
+    shop.full_memory()
+
+    shell.check(OPERATIONS, "Jobs above the limit")
+    shell.check(OPERATIONS, remedy)
+
+    assert shop.mail("cid")
+
+
+def test_freeing_disk_space_spares_unfinished_jobs(shop, shell):
+    shop.every_state()
+    shop.ask("XPOLL mail workers web-1")
+    before = shop.redis.xrange("mail")
+    for number in range(30):
+        shop.redis.xack("mail", "workers", shop.start(f"reader{number}"))
+    waiting = shop.mail("hal")
+
+    shell.check(OPERATIONS, "Recover from a full disk")
+    shell.check(OPERATIONS, "Reclaim disk space")
+
+    until(lambda: not shop.redis.info("persistence")["aof_rewrite_in_progress"])
+    assert dict(shop.redis.xrange("mail")).keys() == {*dict(before), waiting}
+
+
+@pytest.fixture
+def stopped(tmp_path):
+    """A directory with 1,000 jobs."""
+    with ServerProcess.start(tmp_path / "data") as own, Redis(HOST, own.port) as client:
+        jobs = client.pipeline().xgroup_create("mail", "workers", 0, mkstream=True)
+        for n in range(1000):
+            jobs.xadd("mail", {"to": f"user{n}"}, f"{1797906490000 + 40 * n}-0")
+        jobs.xreadgroup("workers", "web-1", {"mail": ">"}, count=1).execute()
+        assert own.terminate() == 0
+    for journal in tmp_path.glob("data/journal-*"):  # It would replace what is damaged.
+        journal.unlink()
+    return tmp_path / "data"
+
+
+@pytest.mark.slow
+def test_a_repair_keeps_the_other_jobs(stopped, shell):
+    Layout(stopped).ruin("payloads", index=4)
+    shell.stand_ins["/var/lib/felixresp"] = str(stopped)
+
+    shell.check(REPAIR, "Read the report")
+    shell.check(REPAIR, "Run the repair")
+
+    with ServerProcess.start(stopped) as own, Redis(HOST, own.port) as client:
+        assert len(client.xrange("mail")) == 900
+
+
+@pytest.mark.slow
+def test_lost_names_are_restored(stopped):
+    layout = Layout(stopped)
+    layout.ruin("values", b"mail")
+    layout.ruin("groups")
+    repair(stopped)
+
+    with ServerProcess.start(stopped) as own, Redis(HOST, own.port) as client:
+        Shell(own).check(REPAIR, "Restore a lost name")
+        assert [group["lag"] for group in client.xinfo_groups("mail")] == [1000]
+
+
+@pytest.mark.parametrize(
+    "page", [COMMANDS, DASHBOARD, MONITORING, OPERATIONS], ids=lambda x: x.path.stem
+)
+def test_the_commands_that_need_more_than_a_server_are_valid(page):
+    blocks = page.blocks("sh") + (page.blocks("ini") if page is DASHBOARD else [])
+    lines = re.findall(r"felixresp ([^|>\n]+)", "".join(blocks))
+
+    assert lines
+    for name, *words in map(shlex.split, lines):
+        if name in SUBCOMMANDS:
+            SUBCOMMANDS[name].load().parser().parse_args(words)
+        else:
+            assert flags.read([name, *words], {})
+
+
+def dashboard(server, heading):
+    """The pages for our server, with the flags of the command under the heading."""
+    words = shlex.split(*DASHBOARD.blocks("sh", heading))[2:]
+    args = SUBCOMMANDS["web"].load().parser().parse_args(words)
+    address = PublicURL.read(args.public_url) if args.public_url else None
+    return Reader(server.url, address, requires_sign_in=args.require_sign_in)
+
+
+def test_the_flag_closes_a_dashboard_without_a_password(server):
+    with dashboard(server, "Require a sign-in") as reader:
+        assert "sign-in" in reader.get("/").forms
+        assert (reader.get("/metrics").status, reader.get("/live").status) == (401, 200)
+
+
+def test_the_dashboard_answers_at_its_public_url(server):
+    with dashboard(server, "Open the dashboard to your team") as reader:
+        assert reader.get("/queues/", Host="ops.example").status == 200
+        assert reader.get("/queues/", Host="other.example").status >= 400
+        assert reader.get("/queues/metrics").status == 200
