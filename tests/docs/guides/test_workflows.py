@@ -1,77 +1,271 @@
-"""The examples of docs/guides/workflows.md do what the page says."""
+"""The examples of docs/guides/workflows.md do what the page says.
+
+The page's own test_orders.py runs as a session, in test_sessions.py.
+"""
 
 from __future__ import annotations
 
-import re
-from datetime import timedelta
+import asyncio
+import sys
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+from unittest.mock import AsyncMock, Mock, call
 
 import pytest
 
+from felixresp.cli.subcommands import SUBCOMMANDS
+from felixresp.client.step_format import steps_key
+from felixresp.tasks import JobFailed, current_job
 from felixresp.tasks.testing import InlineWorker
-from tests.support.repository import DOCS
-from tests.support.server_process import ServerProcess
+from tests.docs.guides import modules
+from tests.docs.guides.modules import commands, new_module, worker_options
+from tests.docs.pages import Page
+from tests.support.waiting import until
+from tests.tasks import conftest as shared
+from tests.tasks.integrations.django_project import tasks as django_tasks
 
-PAGE = (DOCS / "guides" / "workflows.md").read_text()
-
-
-@pytest.fixture(scope="module")
-def names(tmp_path_factory):
-    names = {"__name__": "albums"}
-    directory = tmp_path_factory.mktemp("data")
-    with ServerProcess.start(directory, "--durability", "none") as server:
-        for code in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL):
-            exec(code.replace("redis://localhost:6379", server.url), names)
-        InlineWorker(names["app"]).run_until_empty()
-        yield names
-        names["app"].close()
-
-
-def test_the_album_is_packed_and_approved(names):
-    job = names["job"]
-
-    assert f'`job.result()` is `"{job.result(0)}"`' in PAGE
-    assert job.progress == {"packed": 40}
+PAGE = Page("guides/workflows.md")
+STEP = "Run a function and keep its result"
+CALL = "Run another task and wait for it"
+GATHER = "Run many tasks in parallel"
+SIGNAL = "Wait for a signal"
+DAY_S = 86_400
+server, client = modules.server, shared.client
+pytestmark = pytest.mark.usefixtures("client")
 
 
-def test_an_expense_is_approved_or_has_three_reminders(names, capsys):
-    late, approved = (names["expense"].enqueue(timedelta(days)) for days in (0, 1))
-    worker = InlineWorker(names["app"])
-    worker.run_until_empty()
+def work(module):
+    return InlineWorker(module.app).run_until_empty()
+
+
+@pytest.fixture
+def read(server):
+    def read(module, *headings):
+        for heading in headings:
+            PAGE.run(heading, vars(module), server.url, lambda: work(module))
+
+    return read
+
+
+@pytest.fixture
+def printed(capsys):
+    def printed():
+        return capsys.readouterr().out.splitlines()
+
+    return printed
+
+
+@pytest.fixture
+def flows(read, monkeypatch, printed):
+    flows = new_module("flows", monkeypatch)
+    read(flows, "Workflows")
+    with closing(flows.app):
+        assert printed() == ["to ann: Welcome!", "to ann: Five tips"]
+        yield flows
+
+
+@pytest.fixture
+def orders(read, monkeypatch, printed):
+    orders = new_module("orders", monkeypatch)
+    read(orders, "Undo: a saga")
+    with closing(orders.app):
+        shipped = ["reserved 17", "charged visa", "shipped 17"]
+        assert printed() == [*shipped, "reserved 18", "released 18"]
+        yield orders
+
+
+@pytest.fixture
+def felixresp(server):
+    def felixresp(subcommand, *words):
+        return SUBCOMMANDS[subcommand].load().run([*words, "--yes", server.url])
+
+    return felixresp
+
+
+def test_the_worker_is_started_for_the_first_file():
+    (command,) = commands(PAGE, "Workflows")
+
+    assert worker_options(command).app == "flows:app"
+
+
+def test_only_code_outside_steps_runs_again(flows, read, printed):
+    read(flows, "How a workflow runs")
+    flows.demo.enqueue()
+
+    assert [attempt.attempt for attempt in work(flows)] == [1]
+    assert printed() == PAGE.blocks("text", "How a workflow runs")[0].splitlines()
+
+
+def test_a_retry_gets_the_stored_invoice(flows, read):
+    read(flows, STEP)
+    flows.billing = Mock(**{"create.return_value": 7})
+    flows.send_mail = Mock(side_effect=[OSError, None])
+    job = flows.bill.enqueue("ann")
+
+    work(flows)
+
+    flows.billing.create.assert_called_once_with("ann", job.id)
+    assert flows.send_mail.mock_calls == [call("ann", "Invoice 7")] * 2
+
+
+@pytest.mark.parametrize(("failures", "outcome"), [(2, "done"), (3, "dead")])
+def test_each_page_has_three_attempts(flows, read, failures, outcome):
+    read(flows, "Use steps in a loop")
+    replies = [OSError, OSError, 10] * 2 + [OSError] * failures + [10]
+    flows.catalog = Mock(**{"import_page.side_effect": replies})
+    flows.import_catalog.enqueue(3)
+
+    assert work(flows)[-1].outcome == outcome
+    pages = [each.args[0] for each in flows.catalog.mock_calls]
+    assert pages == [0, 0, 0, 1, 1, 1, 2, 2, 2]
+
+
+def test_a_call_returns_the_result_of_the_child(flows, read, printed):
+    read(flows, CALL)
+    flows.set_avatar.enqueue("ann", "me.jpg")
+
+    work(flows)
+
+    assert printed() == ["to ann: Your avatar is small/me.jpg"]
+
+
+def test_a_gallery_leaves_its_failed_child_dead(flows, read, client):
+    read(flows, CALL, "Continue when some children fail")
+
+    assert client.execute_command("XDLQ LEN photos workers") == 1
+
+
+@pytest.mark.parametrize(("ends_in", "days"), [(14, 14), (-1, 1)])
+def test_a_trial_sleeps_until_its_end(flows, read, printed, ends_in, days):
+    read(flows, STEP, "Wait for a time")
+    flows.trial.enqueue("ann", datetime.now(UTC) + timedelta(ends_in))
+
+    (attempt,) = work(flows)
+
+    assert round(attempt.after_s / DAY_S) == days
+    assert printed() == ["to ann: How is it going?", "to ann: Your trial has ended"]
+
+
+def test_the_first_signal_that_fits_counts(flows, read):
+    read(flows, SIGNAL)
+    job = flows.expense.enqueue(120)
+    for value in "perhaps", False, True:
+        job.signal("approved", value)
+
+    work(flows)
+
+    assert job.result(0) == "rejected"
+
+
+def test_the_test_of_a_signal_passes(flows, read, server):
+    read(flows, SIGNAL)
+    names = {}
+    PAGE.run("Test a wait for a signal", names, server.url)
+
+    names["test_an_expense_needs_an_answer"](InlineWorker)
+
+
+def test_a_review_is_approved_or_has_three_reminders(flows, read, printed):
+    read(flows, "Send a reminder and wait again")
+    late, approved = flows.review.enqueue(timedelta(0)), flows.review.enqueue()
+    work(flows)
     approved.signal("approved", True)
-    worker.run_until_empty()
+    work(flows)
 
     assert (late.result(0), approved.result(0)) == (False, True)
-    assert capsys.readouterr().out.count("please decide") == 3
+    assert printed() == ["to boss: Please decide"] * 3
 
 
-class FlakyServices(list):
-    """The first release fails."""
+def test_a_refunded_order_is_never_shipped(orders, printed, felixresp):
+    orders.book_courier = Mock(side_effect=[OSError] * 3 + [None])
+    orders.release = Mock(side_effect=[OSError, None])
+    job = orders.place_order.enqueue(19, "visa")
+    work(orders)
+    assert job.result(0) == "refunded"
+    assert printed() == ["reserved 19", "charged visa", "refunded payment-1"]
 
-    has_failed = False
+    felixresp("dead", "redrive", "shipping", "--all")
 
-    def append(self, effect):
-        if effect == "released" and not self.has_failed:
-            self.has_failed = True
-            raise ConnectionError
-        super().append(effect)
+    assert work(orders) == []
+    assert (orders.book_courier.call_count, orders.release.call_count) == (3, 2)
 
 
-@pytest.mark.parametrize(
-    ("task", "card", "effects"),
-    [
-        ("order", "good", ["reserved", "charged", "shipped"]),
-        ("order", "expired", ["reserved", "released", "told: the card has expired"]),
-        ("renew", "expired", ["reported", "charged"]),
-        ("book", "good", ["reserved", "charged"]),
-        ("book", "expired", ["reserved", "released"]),
-    ],
-)
-def test_the_sagas_take_one_path(names, monkeypatch, task, card, effects):
-    charge, cards = names["charge"], iter([card, "good"])  # A second try would work.
-    monkeypatch.setitem(names, "charge", lambda _, key: charge(next(cards), key))
-    monkeypatch.setitem(names, "done", FlakyServices())
-    names[task].enqueue(card)
+def test_an_error_that_is_not_caught_undoes_nothing(orders, printed):
+    orders.charge = Mock(side_effect=ConnectionError)
+    orders.place_order.enqueue(19, "visa")
 
-    attempts = InlineWorker(names["app"]).run_until_empty()
+    assert [attempt.outcome for attempt in work(orders)[-2:]] == ["retry", "dead"]
+    assert printed() == ["reserved 19"]
 
-    assert (attempts[-1].outcome, names["done"]) == ("done", effects)
+
+@pytest.mark.parametrize(("line", "resized"), [(0, 1), (1, 1), (2, 2)])
+def test_a_redrive_resumes_an_album(flows, read, felixresp, line, resized):
+    read(flows, CALL, GATHER)
+    job = flows.album.enqueue(["a.jpg", "b.png"])
+    work(flows)
+    with pytest.raises(JobFailed, match="ChildFailed"):
+        job.result(0)
+    (code,) = PAGE.blocks("python", CALL)
+    exec(code.replace('".jpg"', '(".jpg", ".png")'), vars(flows))
+    _, *words = commands(PAGE, "Resume a failed workflow")[line]
+
+    assert felixresp(*(word.replace("JOB_ID", job.id) for word in words)) == 0
+
+    assert [attempt.task for attempt in work(flows)].count("flows.resize") == resized
+    assert job.result(0) == ["small/a.jpg", "small/b.png"]
+
+
+def test_a_renewal_is_tried_daily_and_reported_once(orders, read, printed):
+    read(orders, "Report, and try again")
+    orders.charge = Mock(side_effect=[orders.Declined] * 6 + ["payment-1"])
+    orders.renew.enqueue("visa")
+
+    last = work(orders)[-1]
+
+    assert (last.outcome, last.attempt, last.after_s) == ("done", 7, 6 * DAY_S)
+    assert printed() == ["Please update your card"]
+
+
+def test_progress_can_be_read_by_id(flows, read):
+    read(flows, "Show progress")
+
+    assert flows.newsletter.get_result(flows.job.id).progress == {"sent": 2, "of": 2}
+
+
+def test_a_cancelled_job_does_not_resume(flows, read):
+    read(flows, SIGNAL, "Cancel a workflow")
+    flows.job.signal("approved", True)
+
+    assert work(flows) == []
+    assert not flows.job.cancel(any_state=True)
+
+
+def test_a_retry_fetches_only_the_missing_quote(flows, read, client):
+    async def fetch(carrier):
+        if carrier == "courier" and current_job().attempt == 1:
+            key = steps_key("default", job.id)
+            await asyncio.to_thread(until, lambda: client.hget(key, "step:quote post"))
+            raise OSError
+        return {"post": 9, "courier": 5}[carrier]
+
+    read(flows, "Write an async workflow")
+    flows.rates = Mock(fetch=AsyncMock(side_effect=fetch))
+    job = flows.lowest_price.enqueue(["post", "courier"])
+
+    work(flows)
+
+    assert (job.result(0), flows.rates.fetch.call_count) == (5, 3)
+
+
+def test_a_suspended_task_of_django_is_running(read, server, monkeypatch):
+    monkeypatch.setitem(sys.modules, "django.tasks", django_tasks)  # Or the backport.
+    articles = new_module("articles", monkeypatch)
+    articles.app = app = django_tasks.default_task_backend.app
+    monkeypatch.setattr(app, "tasks", app.tasks.copy())
+    monkeypatch.setattr(app, "url", server.url)
+    read(articles, "Use steps in Django")
+    result = articles.publish.enqueue(8)
+
+    work(articles)
+
+    assert articles.publish.get_result(result.id).status == "RUNNING"

@@ -72,14 +72,17 @@ class Fleet:
         self.admin = App(url).server
 
     def start(self, *crons, **options):
-        worker = self._add(crons, options)
+        return self.start_app(self._declare(crons, options))
+
+    def start_app(self, app):
+        worker = self._add(app)
         worker.set_up()
         self.workers.append(worker)
         return worker
 
     def start_legacy(self, *crons, **options):
         """As a worker of 0.3.0, which looks for schedules in two streams only."""
-        worker = self._add(crons, options)
+        worker = self._add(self._declare(crons, options))
         queue, call = worker.reconcile_loop.queue, worker.app.server.call
         for stream in queue.streams:
             worker.app.server.send(queue.setup(stream))
@@ -135,8 +138,10 @@ class Fleet:
             worker.close()
         self.admin.close()
 
-    def _add(self, crons, options):
-        app = declare(options.pop("url", self.url), *crons, **options)
+    def _declare(self, crons, options):
+        return declare(options.pop("url", self.url), *crons, **options)
+
+    def _add(self, app):
         self._all.append(Worker(self, app, f"host-{next(self._numbers):08x}"))
         return self._all[-1]
 
