@@ -11,19 +11,24 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, chdir, contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from redis import Redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
+from tests.docs.pages import Page
 from tests.support import fork_server
 from tests.support.needs import needs
-from tests.support.repository import DOCS
 from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.worker.running import fields
 
-PAGE = (DOCS / "guides/from-redis.md").read_text()
-FIRST, SWITCH, BACK = re.findall(r"^```sh\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+PAGE = Page("guides/from-redis.md")
+FIRST, SWITCH, BACK = (
+    "".join(PAGE.blocks("sh", heading))
+    for heading in ("Copy while Redis runs", "Switch", "Move back")
+)
 WORKERS, PRODUCERS = 3, 2
 ENOUGH = 50  # So many jobs are to be done before and after each switch.
 
@@ -157,6 +162,51 @@ def test_work_moves_to_felixresp(tmp_path: Path) -> None:
             workload.wait_for_more()
             operator.run(SWITCH)
         check(workload)
+
+
+@pytest.mark.slow
+def test_the_worker_of_the_page_keeps_a_long_job_through_the_move(tmp_path):
+    def encode(_file):
+        operator.run(FIRST + SWITCH)
+        claims.extend(r.execute_command("XGROUP CLAIMS jobs workers", names["NAME"]))
+
+    claims = []
+    names = {"__name__": "worker", "videos": SimpleNamespace(encode=encode)}
+    with ExitStack() as stack:
+        redis = stack.enter_context(ServerProcess.start_redis(tmp_path))
+        operator = Operator(tmp_path, redis.port, free_port(), stack)
+        PAGE.run("What changes for your workers", names, redis.url)
+        PAGE.run("Let the clients reconnect", names, redis.url)
+        r = stack.enter_context(names["r"])
+        r.xgroup_create("jobs", "workers", mkstream=True)
+        r.xadd("jobs", {"file": "long"})
+        waiting = r.xadd("jobs", {"file": "next"})
+
+        names["handle"](*names["poll"]()[0])
+
+        [claim] = map(fields, claims)
+        assert claim["attempts"] == 1
+        assert claim["until"] - claim["since"] >= 600_000
+        assert r.xpending("jobs", "workers")["pending"] == 0
+        assert names["poll"]() == [(waiting, {"file": "next"})]
+
+
+@pytest.mark.slow
+def test_a_pattern_or_a_database_limits_the_copy(tmp_path):
+    with ExitStack() as stack:
+        old = stack.enter_context(ServerProcess.start_redis(tmp_path))
+        new = stack.enter_context(ServerProcess.start(tmp_path / "new"))
+        operator = Operator(tmp_path, old.port, new.port, stack)
+        for database, key in (0, "jobs"), (0, "cache"), (1, "result"):
+            with Redis(HOST, old.port, database) as client:
+                client.set(key, 1)
+
+        operator.run(*PAGE.blocks("sh", "Copy keys between servers"))
+        operator.run(*PAGE.blocks("sh", "Move Celery or BullMQ"))
+
+        for database, key in (0, b"jobs"), (1, b"result"):
+            with Redis(HOST, new.port, database) as client:
+                assert client.keys() == [key]
 
 
 @pytest.mark.slow

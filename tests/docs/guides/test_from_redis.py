@@ -1,0 +1,149 @@
+"""The worker and the tests of guides/from-redis.md. For the move itself, see
+tests/cli/copy/test_switch.py."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import subprocess
+import sys
+from unittest.mock import Mock
+
+import pytest
+
+from tests.commands.clock import ClockedDriver
+from tests.docs.pages import Page
+from tests.support.needs import needs
+from tests.support.server_process import ServerProcess, environment, free_port
+from tests.support.waiting import WAIT_S
+from tests.worker.running import dead_letters
+
+from .clocked_client import NO_SERVER, ClockedClient, comes_after, typed
+
+PAGE = Page("guides/from-redis.md")
+MINUTE_MS = 60_000
+
+
+@pytest.fixture
+def clock():
+    return ClockedDriver()
+
+
+@pytest.fixture
+def worker(clock):
+    clock.driver.script("XGROUP CREATE jobs workers 0 MKSTREAM\nXADD jobs 1 file a")
+    names = {"__name__": "worker", "videos": Mock()}
+    PAGE.run("What changes for your workers", names, NO_SERVER)
+    names["r"] = ClockedClient(clock)
+    return names
+
+
+def test_the_unchanged_worker_keeps_even_its_first_long_job(clock, worker):
+    worker["videos"].encode.side_effect = SystemExit  # Leaves the endless loop.
+
+    with pytest.raises(SystemExit):
+        worker["main"]()
+
+    assert comes_after(clock, 10 * MINUTE_MS) == ["1-0"]
+
+
+def test_the_job_of_a_dead_worker_is_redelivered_soon(clock, worker):
+    worker["poll"]()
+    for _ in range(65):  # In steps, so that the claim is renewed on time.
+        clock.advance(1000)
+    worker["r"].die()
+
+    assert comes_after(clock, 10_000) == ["1-0"]
+
+
+def attempts(clock, worker, step_ms):
+    """The steps of the clock at which a job that always fails is run."""
+    worker["videos"].encode.side_effect = OSError("no disk")
+    for step in range(70):
+        for _ in range(2):
+            for job in worker["poll"]():
+                worker["handle"](*job)
+                yield step
+        clock.advance(step_ms)
+
+
+def test_a_failing_job_is_retried_every_ten_minutes_until_it_is_dead(clock, worker):
+    assert list(attempts(clock, worker, MINUTE_MS)) == [0, 10, 20, 30, 40]
+    assert len(dead_letters(worker["r"])) == 1
+
+
+def test_without_the_loop_retries_are_quick_and_have_a_reason(clock, worker):
+    PAGE.run("Remove the recovery loop", worker, NO_SERVER)
+
+    assert list(attempts(clock, worker, 1000)) == [0, 0, 1, 3, 7]
+    assert dead_letters(worker["r"])[0]["reason"] == "OSError('no disk')"
+
+
+def test_mode_redis_neither_limits_attempts_nor_redelivers(clock, worker):
+    clock.driver.script(typed(PAGE, "Groups exactly as in Redis"))
+
+    assert list(attempts(clock, worker, MINUTE_MS)) == list(range(0, 70, 10))
+    assert comes_after(clock, 60 * MINUTE_MS) == []
+
+
+def save(directory, *headings):
+    for heading in headings:
+        for code in PAGE.blocks("python", heading):
+            (directory / code.split()[1]).write_text(code)
+
+
+def shell(line, directory):
+    """Return the output. pytest gets our fixtures even if they are not installed."""
+    line = line.replace("pytest", f"{shlex.quote(sys.executable)} -m pytest")
+    plugins = {
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        "PYTEST_PLUGINS": "felixresp.pytest_plugin",
+    }
+    return subprocess.run(
+        ["sh", "-c", line],
+        cwd=directory,
+        env=environment() | plugins,
+        stdout=subprocess.PIPE,
+        text=True,
+        timeout=2 * WAIT_S,
+        check=False,
+    ).stdout
+
+
+@needs("redis-server", "redis-cli")
+@pytest.mark.slow
+def test_a_suite_runs_on_both_servers_by_a_variable(tmp_path, monkeypatch):
+    def start(line):
+        line = line.replace("felixresp", f"{shlex.quote(sys.executable)} -m felixresp")
+        ready = re.compile("Ready to accept|ready on")
+        return ServerProcess(["sh", "-c", f"exec {line.removesuffix('&')}"], ready)
+
+    headings = "In any language", "Differences to expect"
+    save(tmp_path, *headings)
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    ports = {"7001": str(free_port()), "7002": str(free_port())}
+    script = "".join(code for one in headings for code in PAGE.blocks("sh", one))
+    lines = re.sub("700[12]", lambda found: ports[found[0]], script).splitlines()
+
+    with start(lines[0]), start(lines[1]):
+        on_redis, by_default, _, in_mode_redis = [shell(x, tmp_path) for x in lines[2:]]
+
+    assert "= 2 passed" in on_redis
+    assert "= 1 failed, 1 passed" in by_default
+    assert "FAILED test_limits.py" in by_default
+    assert "assert 0 == 1" in by_default
+    assert "= 2 passed" in in_mode_redis
+
+
+@needs("redis-server")
+@pytest.mark.slow
+def test_the_parametrized_fixture_runs_each_test_on_both_servers(tmp_path):
+    save(tmp_path, "In any language", "In one pytest run", "Differences to expect")
+    [shown] = PAGE.blocks("text", "In one pytest run")
+
+    output = shell("pytest -v", tmp_path)
+
+    for line in shown.splitlines():
+        assert line in output
+    assert "without_limit[felixresp] FAILED" in output
+    assert "= 1 failed, 3 passed in" in output
