@@ -1,0 +1,222 @@
+"""Provokes the symptoms of docs/operate/troubleshooting.md, and reads the evidence."""
+
+from __future__ import annotations
+
+import re
+import socket
+from contextlib import ExitStack, closing
+
+import pytest
+
+from felixresp.cli import flags
+from felixresp.tasks import App
+from tests.docs.operate.shell import run, tool
+from tests.docs.pages import Page
+from tests.docs.terminal import Terminal
+from tests.support.server_process import HOST, DidNotStart, ServerProcess
+from tests.support.waiting import WAIT_S, until
+from tests.tasks.worker.conftest import Command
+
+PAGE = Page("operate/troubleshooting.md")
+_ONE_JOB = "XADD mail 1-0 to ann\nXGROUP CREATE mail workers 0"
+_POLL = "XREADGROUP GROUP workers {} BLOCK 30000 STREAMS mail >"
+_SHOP = """
+import os, threading
+from felixresp.tasks import App
+app, both = App(), threading.Barrier(2)
+
+@app.task(max_attempts=2)
+def send(how: str):
+    if how == "raise":
+        raise TimeoutError("smtp")
+    if how == "crash" and not os.path.exists("crashed"):
+        both.wait()
+        open("crashed", "w")
+        os._exit(1)
+    if how == "hang":
+        print("hanging", flush=True)
+        threading.Event().wait()
+"""
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with ServerProcess.start(tmp_path_factory.mktemp("data")) as running:
+        yield running
+
+
+@pytest.fixture
+def server(shared):
+    run(f"FLUSHALL\n{_ONE_JOB}", shared)
+    return shared
+
+
+@pytest.fixture
+def alice(server):
+    with closing(Terminal(server.port)) as terminal:
+        yield terminal
+
+
+def _general(text):
+    return re.sub(r"\d+", "N", " ".join(text.split()))
+
+
+def assert_shown(heading, said):
+    """The section's output was said, but for numbers, spacing and ``...``."""
+    for part in re.split(r"\n|\.\.\.", "".join(PAGE.blocks("text", heading))):
+        assert _general(part) in _general(said), said
+
+
+def check(heading, server):
+    assert_shown(heading, run("".join(PAGE.blocks("sh", heading)), server))
+
+
+def assert_outcome(outcome, server):
+    assert f"| {outcome} |" in PAGE.text
+    assert outcome in run(*PAGE.blocks("sh", "A job ran twice"), server)
+
+
+def test_a_paused_queue(server):
+    run("XDEL mail 1-0\nXADD mail * to bob\nXGROUP PAUSE mail workers", server)
+
+    check("A job does not run", server)
+
+
+@pytest.mark.slow
+def test_a_slow_job_leaves_a_finding_but_no_history(server, alice):
+    alice.ask("XGROUP CONFIG SET mail workers visibility-timeout-ms 50")
+    alice.ask(_POLL.format("alice"))
+    run("XPOLL mail workers bob BLOCK 30000 VISIBILITY 600000", server)
+    check("A job ran twice", server)
+
+    run("XACK mail workers 1-0", server)
+    alice.ask("XACK mail workers 1-0")
+
+    check("Find the cause for a Streams worker", server)
+    assert "history is not kept" in run("felixresp explain mail 1-0", server)
+    alice.ask("XGROUP SETID mail workers 0")
+    lapsed, rewound = re.findall("The server logs `(.+?)`", PAGE.text)
+    until(lambda: all(text in "".join(server.lines) for text in (lapsed, rewound)))
+
+
+def test_a_worker_that_disconnects(server):
+    def count(name):
+        return int(re.search(rf"{name}:(\d+)", run("INFO groups", server))[1])
+
+    lapsed, connected = count("claims_lapsed"), count("lapsed_while_connected")
+    run("XGROUP CONFIG SET mail workers disconnect-grace-ms 1", server)
+    run(_POLL.format("alice"), server)
+
+    until(lambda: count("claims_lapsed") == lapsed + 1)
+
+    assert_outcome("Worker disconnected", server)
+    assert count("lapsed_while_connected") == connected
+
+
+@pytest.mark.parametrize(
+    ("command", "outcome"),
+    [
+        ("XAUTOCLAIM mail workers bob 0 0", "Replaced by another claim"),
+        ("XNACK mail workers FAIL IDS 1 1-0", "Failed"),
+    ],
+)
+def test_a_claim_that_a_client_ends(server, alice, command, outcome):
+    alice.ask(_POLL.format("alice"))
+    alice.ask(command)
+
+    assert_outcome(outcome, server)
+
+
+@pytest.mark.slow
+def test_a_killed_server(tmp_path):
+    with ServerProcess.start(tmp_path) as killed:
+        run(f"{_ONE_JOB}\n{_POLL.format('alice')}\nSET commit 1", killed)
+
+    with ServerProcess.start(tmp_path) as server:
+        assert_outcome("Server killed", server)
+
+
+@pytest.mark.slow
+def test_the_log_of_a_task_worker(tmp_path):
+    (tmp_path / "shop.py").write_text(_SHOP)
+    with ExitStack() as stack:
+        server = stack.enter_context(ServerProcess.start(tmp_path / "data"))
+        app = stack.enter_context(closing(App(server.url)))
+        send = app.task(name="shop.send")(lambda _how: None)
+        words = ["shop:app", "--drain-timeout=0.1"]
+        worker = Command(tmp_path, server.url, words, fork=True)
+        stack.callback(worker.process.wait)
+        stack.callback(worker.process.kill)
+
+        for job in [send.enqueue("crash"), send.enqueue("crash")]:
+            job.result(WAIT_S)
+        send.enqueue("raise")
+        send.enqueue("hang")
+        until(lambda: "hanging" in worker.log and "attempt 1 failed" in worker.log)
+        server.kill()
+        until(lambda: "unavailable" in worker.log)
+        worker.stop()
+
+    assert f"{job.id} attempt 1 done" in worker.log
+    log = re.sub("[0-9a-f]{32}", "JOB_ID", worker.log)
+    assert_shown("Find the cause for a task", log)
+
+
+def test_a_trimmed_job_is_missing(server):
+    search = PAGE.blocks("sh", "A job is missing")[0]
+    run("XADD mail 2-0 task send id order-17 to ann@example.com", server)
+    assert all("2-0" in run(command, server) for command in search.splitlines())
+
+    run("XTRIM mail MAXLEN 0", server)
+
+    check("A job is missing", server)
+
+
+def test_the_sizes(server):
+    check("Memory or disk grows", server)
+
+
+def test_refused_jobs(alice):
+    alice.ask("XCFGSET mail MAX-BACKLOG 1")
+    said = alice.ask("XADD mail * to bob")
+    alice.ask("CONFIG SET maxmemory 1")
+    said += alice.ask("XADD other * to bob")
+    alice.ask("CONFIG SET maxmemory 0")
+
+    assert_shown("Enqueue fails", "\n".join(said))
+
+
+def test_a_port_where_nothing_listens(capsys):
+    (ping,) = PAGE.blocks("sh", "A client cannot connect")
+    with socket.socket() as bound:
+        bound.bind((HOST, 0))
+        address = f"{HOST}:{bound.getsockname()[1]}"
+        _, said = tool(ping.replace("queue.example:6379", address), "")
+
+    assert_shown("A client cannot connect", said + capsys.readouterr().err)
+
+
+def test_the_times(server, capsys):
+    heading = "Jobs or commands are slow"
+    *commands, version = "".join(PAGE.blocks("sh", heading)).splitlines()
+    run(f"XADD mail 2-0 task send\n{_POLL.format('a')}\nXACK mail workers 2-0", server)
+
+    assert_shown(heading, run("\n".join(commands), server))
+    with pytest.raises(SystemExit):
+        flags.read(version.split()[1:], {})
+    assert re.search("plain Python|compiled core", capsys.readouterr().out)
+
+
+@pytest.mark.slow
+def test_refused_starts(tmp_path):
+    data, file, said = tmp_path / "data", tmp_path / "felixresp.conf", ""
+    file.write_text("maxmemroy 1gb")
+    with ServerProcess.start(data) as first:
+        starts = (tmp_path / "new", first.port, None), (data, 0, None), (data, 0, file)
+        for directory, port, settings in starts:
+            with pytest.raises(DidNotStart) as refusal:
+                ServerProcess.start(directory, port=port, file=settings)
+            said += str(refusal.value).splitlines()[-1] + "\n"
+
+    said = said.replace(str(data), "/var/lib/felixresp").replace(str(tmp_path), "/etc")
+    assert_shown("The server does not start", said)
