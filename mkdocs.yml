@@ -8,6 +8,7 @@ theme:
   font: false  # The reader's own fonts: the site loads nothing from other hosts.
   features:
     - content.code.copy
+    - navigation.expand
     - navigation.footer
     - navigation.indexes
     - navigation.tabs
@@ -70,24 +71,31 @@ nav:
       - install.md
       - when-to-use.md
       - concepts.md
+      - known-limits.md
   - Guides:
       - guides/README.md
-      - guides/tasks.md
-      - guides/workflows.md
-      - guides/running-workers.md
-      - guides/monitoring-workers.md
-      - guides/deploys.md
-      - guides/django-and-taskiq.md
-      - guides/outbox.md
-      - guides/frameworks.md
-      - guides/celery.md
-      - guides/from-celery.md
-      - guides/streams-in-python.md
-      - guides/streams.md
-      - guides/recipes.md
-      - guides/testing.md
-      - guides/from-redis.md
+      - Python tasks:
+          - guides/tasks.md
+          - guides/workflows.md
+          - guides/testing.md
+          - guides/running-workers.md
+          - guides/monitoring-workers.md
+          - guides/deploys.md
+          - guides/outbox.md
+          - guides/django-and-taskiq.md
+      - Redis Streams:
+          - guides/from-redis.md
+          - guides/streams.md
+          - guides/streams-in-python.md
+          - guides/recipes.md
+      - Celery and other frameworks:
+          - guides/frameworks.md
+          - guides/celery.md
+          - guides/from-celery.md
   - Operate:
+      - operate/production.md
+      - operate/troubleshooting.md
+      - operate/upgrading.md
       - operate/operations.md
       - operate/command-line.md
       - operate/dashboard.md
@@ -124,6 +132,24 @@ nav:
           - reference/commands/administration.md
           - reference/commands/collections.md
           - reference/commands/scripts.md
+      - Jobs in detail:
+          - reference/jobs/tasks.md
+          - reference/jobs/workflows.md
+          - reference/jobs/workers.md
+          - reference/jobs/outbox.md
+          - reference/jobs/django-and-taskiq.md
+          - reference/jobs/celery.md
+          - reference/jobs/frameworks.md
+          - reference/jobs/streams.md
+      - Operations in detail:
+          - reference/operations/tools.md
+          - reference/operations/metrics.md
+          - reference/operations/resources.md
+          - reference/operations/acl.md
+          - reference/operations/backup.md
+          - reference/operations/copy.md
+          - reference/operations/failover.md
+          - reference/operations/shards.md
       - reference/settings.md
       - reference/log-messages.md
       - reference/job-format.md
@@ -133,4 +159,7 @@ nav:
       - internals/architecture.md
       - internals/storage.md
       - internals/states.md
+      - internals/workers.md
+      - internals/memory.md
+      - internals/shards.md
       - internals/benchmarks.md

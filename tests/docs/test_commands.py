@@ -125,7 +125,7 @@ def test_a_reply_keeps_its_fields_and_each_is_explained(
 
 
 def test_each_queue_state_is_explained(client: Redis) -> None:
-    page = (DOCS / "reference/tools.md").read_text()
+    page = (DOCS / "reference/operations/tools.md").read_text()
     rows = re.findall(r"\| (?:yes|no) \| `(\w+)` \|$", page, re.MULTILINE)
 
     assert {*rows, "look", "dead"} == set(client.execute_command("XOVERVIEW")["states"])

@@ -17,7 +17,7 @@ from tests.commands.driver import Driver
 from tests.support.replies import as_dict
 from tests.support.repository import DOCS
 
-PAGE = DOCS / "reference/acl.md"
+PAGE = DOCS / "reference/operations/acl.md"
 GROUP_COMMANDS = (
     "XREADGROUP GROUP {g} c STREAMS {k} >",
     "XREADGROUP COUNT 1 BLOCK 0 NOACK GROUP {g} c STREAMS {k} 0",

@@ -49,7 +49,7 @@ def test_every_command_fits_the_app(shop):
 
 
 def test_the_reference_has_every_option_with_its_default():
-    text = Page("reference/workers.md").text
+    text = Page("reference/jobs/workers.md").text
     rows = dict(
         re.findall(r"^\| `--([\w-]+)[^|]*\| `?([^|`]+)`? \|", text, re.MULTILINE)
     )

@@ -329,7 +329,7 @@ def test_a_full_queue_refuses_jobs(shop):
 
 
 def test_the_server_takes_the_references_queue_settings(shop):
-    examples = re.findall(r"(?m)^\| `(\w+=.*?)`", Page("reference/tasks.md").text)
+    examples = re.findall(r"(?m)^\| `(\w+=.*?)`", Page("reference/jobs/tasks.md").text)
     exec(f"app.configure_queue('mail', {', '.join(examples)})", vars(shop))
     shop.app.set_up("mail")
 

@@ -110,7 +110,7 @@ def test_the_service_starts_with_flags_that_exist() -> None:
         "docs/install.md",
         "docs/operate/monitoring.md",
         "docs/operate/security.md",
-        "docs/reference/tools.md",
+        "docs/reference/operations/tools.md",
     ],
 )
 def test_variables_for_containers_and_services_are_settings(file: str) -> None:
@@ -121,7 +121,7 @@ def test_variables_for_containers_and_services_are_settings(file: str) -> None:
 
 
 def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
-    page = (DOCS / "reference/metrics.md").read_text()
+    page = (DOCS / "reference/operations/metrics.md").read_text()
     rows = re.findall(r"^\| `(INFO [a-z]+)` \| `([a-z_]+)", page, re.MULTILINE)
 
     with ServerProcess.start(tmp_path) as server:

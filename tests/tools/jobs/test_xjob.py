@@ -198,7 +198,7 @@ def test_bad_input_changes_nothing(busy, args, error):
 
 @pytest.mark.parametrize("verb", ["SETID", "SEEK"])
 def test_only_a_move_that_repeats_jobs_is_logged(busy, verb):
-    busy.script(f"XGROUP SETID s g $\nXGROUP {verb} s g 0\nXGROUP {verb} s g 0")
+    busy.script(f"XGROUP SETID s g $\nXGROUP {verb} s g 1-0\nXGROUP {verb} s g 1-0")
 
     (line,) = busy.server.actions
     assert line.endswith("rewound group 'g' of stream 's'")
