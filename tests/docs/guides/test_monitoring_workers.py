@@ -70,7 +70,9 @@ def test_a_worker_logs_and_serves_what_is_shown(shop, start, tmp_path):
     _, _, *arguments = service["healthcheck"]["test"]
     subprocess.run([sys.executable, *arguments], check=True, timeout=WAIT_S)
     served = get(port, "/metrics")
-    for name in re.findall(r"felixresp_worker_\w+", Page("reference/jobs/workers.md").text):
+    for name in re.findall(
+        r"felixresp_worker_\w+", Page("reference/jobs/workers.md").text
+    ):
         assert f"# TYPE {name} " in served
 
 
