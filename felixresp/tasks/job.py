@@ -8,6 +8,7 @@ import math
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import timedelta
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
@@ -21,7 +22,7 @@ from felixresp.job_format import job_id_of, result_key, time_of
 from felixresp.tasks.connection import ConnectionPool, in_thread
 from felixresp.tasks.deploy.search import CLOCK_SKEW_MS, Found, Search
 from felixresp.tasks.deploy.streams import all_streams
-from felixresp.tasks.errors import JobCancelled, JobFailed
+from felixresp.tasks.errors import JobCancelled, JobFailed, total_seconds
 from felixresp.tasks.message import current_job
 from felixresp.tasks.steps.checks import NAME_MAX, is_name
 from felixresp.tasks.steps.values import signal_json
@@ -138,7 +139,7 @@ class Job(Generic[R_co]):
         """Update the job from ``async`` code, as ``refresh`` does."""
         await in_thread(self.refresh)
 
-    def result(self, timeout: float | None = None) -> R_co:
+    def result(self, timeout: float | timedelta | None = None) -> R_co:
         """Wait until the job has ended, through all retries, and return its result.
 
         This polls the server at least twice a second. Do not call it inside a task:
@@ -146,8 +147,8 @@ class Job(Generic[R_co]):
         ``current_job().call()`` there, which waits without a slot.
 
         Args:
-            timeout: The longest wait, in seconds. 0 checks once. ``None`` waits without
-                limit, and so for ever if the result has already expired.
+            timeout: The longest wait, in seconds or as a timedelta. 0 checks once.
+                ``None`` waits without limit, and so for ever if the result has expired.
 
         Returns:
             What the task returned, converted as its return annotation says.
@@ -176,7 +177,7 @@ class Job(Generic[R_co]):
             self.refresh()
         return self.return_value
 
-    async def aresult(self, timeout: float | None = None) -> R_co:
+    async def aresult(self, timeout: float | timedelta | None = None) -> R_co:
         """Wait for the job's result without blocking the event loop.
 
         It has the parameters, result and errors of ``result``.
@@ -370,7 +371,7 @@ class Job(Generic[R_co]):
             return [self._stream]
         return all_streams(self.task.app.server, self.task.queue)
 
-    def _pauses(self, timeout: float | None) -> Iterator[float]:
+    def _pauses(self, timeout: float | timedelta | None) -> Iterator[float]:
         """Return the seconds to sleep between polls for the result.
 
         Each is a tenth of the time waited so far, and at most half a second.
@@ -378,17 +379,18 @@ class Job(Generic[R_co]):
         if not self.task.result_ttl:
             msg = f"{self.task.name} keeps no results: give it a result_ttl above 0"
             raise ValueError(msg)
-        if timeout != 0 and not self.is_finished:
+        timeout_s = math.inf if timeout is None else total_seconds(timeout)
+        if timeout_s != 0 and not self.is_finished:
             self._warn_in_a_task()
         began = time.monotonic()
-        if timeout != 0:
+        if timeout_s != 0:
             self._search_at = began + _SEARCH_AFTER_S
 
         def pause() -> float:
             waited = time.monotonic() - began
-            left = math.inf if timeout is None else timeout - waited
+            left = timeout_s - waited
             if left <= 0:
-                msg = f"job {self.id} has no result after {timeout:g} s"
+                msg = f"job {self.id} has no result after {timeout_s:g} s"
                 raise TimeoutError(msg)
             return min(max(waited / 10, 0.002), 0.5, left)
 

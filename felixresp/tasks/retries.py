@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass
+from datetime import timedelta
+
+from felixresp.tasks.errors import total_seconds
 
 MAX_ATTEMPTS = 40
 
@@ -13,9 +16,9 @@ class Backoff:
     """Exponential backoff with jitter, for a task's ``backoff`` option.
 
     Args:
-        initial: The delay before the first retry, in seconds.
+        initial: The delay before the first retry, in seconds or as a timedelta.
         factor: Each further delay is this many times longer.
-        maximum: The longest delay, in seconds.
+        maximum: The longest delay, in seconds or as a timedelta.
         jitter: The largest fraction by which a delay is shortened at random, from 0 to
             1. It keeps jobs that failed together from retrying together.
 
@@ -28,9 +31,9 @@ class Backoff:
         ```
     """
 
-    initial: float = 1
+    initial: float | timedelta = 1
     factor: float = 2
-    maximum: float = 3600
+    maximum: float | timedelta = 3600
     jitter: float = 0.2
 
     def __call__(self, attempt: int) -> float:
@@ -42,10 +45,9 @@ class Backoff:
         Returns:
             The delay in seconds.
         """
+        initial, maximum = total_seconds(self.initial), total_seconds(self.maximum)
         try:
-            delay = min(
-                self.initial * float(self.factor) ** (attempt - 1), self.maximum
-            )
+            delay = min(initial * float(self.factor) ** (attempt - 1), maximum)
         except OverflowError:
-            delay = self.maximum
+            delay = maximum
         return delay * (1 - self.jitter * random.random())

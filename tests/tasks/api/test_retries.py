@@ -8,7 +8,14 @@ from threading import Event
 
 import pytest
 
-from felixresp.tasks import JobFailed, JobStatus, Retry, TaskContext, current_job
+from felixresp.tasks import (
+    Backoff,
+    JobFailed,
+    JobStatus,
+    Retry,
+    TaskContext,
+    current_job,
+)
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from tests.support.replies import as_dict
@@ -178,13 +185,20 @@ def test_finished_jobs_and_results_go_away(app, client, worker):
     until(lambda: client.keys() == ["default"] and not client.xlen("default"))
 
 
-def test_waiting_for_a_result_ends(app):
+def test_a_backoff_takes_timedeltas():
+    backoff = Backoff(timedelta(minutes=5), maximum=timedelta(hours=1), jitter=0)
+
+    assert [backoff(attempt) for attempt in (1, 2, 5, 5000)] == [300, 600, 3600, 3600]
+
+
+@pytest.mark.parametrize("timeout", [0.01, timedelta(milliseconds=10)])
+def test_waiting_for_a_result_ends(app, timeout):
     job = app.task(name="kept")(fail).enqueue()
 
     with pytest.raises(TimeoutError, match=job.id):
-        job.result(timeout=0.01)
+        job.result(timeout)
     with pytest.raises(TimeoutError, match=job.id):
-        asyncio.run(job.aresult(timeout=0.01))
+        asyncio.run(job.aresult(timeout))
     with pytest.raises(ValueError, match="keeps no results"):
         app.task(result_ttl=0)(fail).enqueue().result()
 
