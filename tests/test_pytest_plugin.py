@@ -4,7 +4,6 @@ notice it."""
 from __future__ import annotations
 
 import os
-import re
 import select
 import signal
 import subprocess
@@ -16,10 +15,10 @@ import pytest
 import redis
 
 from felixresp.worker import Job
-from tests.support.repository import DOCS, ROOT
+from tests.docs.support.pages import NO_SERVER, Page, local
+from tests.support.repository import ROOT
 
-PAGE = (DOCS / "guides/testing.md").read_text()
-EXAMPLE = "".join(re.findall(r"(?ms)^```python\n(.*?)^```", PAGE))
+EXAMPLE = local("".join(Page("guides/testing.md").blocks("python")), NO_SERVER)
 TWO_TESTS = """
 import os
 

@@ -22,7 +22,7 @@ from felixresp.server.backups import Backups
 from felixresp.server.dataset import Dataset
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
-from tests.docs.rules import printed
+from tests.docs.support.rules import printed
 from tests.storage.harness import JournalHarness, small
 from tests.storage.postgresql.harness import PostgresHarness
 from tests.support import fork_server

@@ -9,7 +9,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.docs.sessions import DOCUMENTS, Stage, Step, sessions
+from tests.docs.support.pages import DOCUMENTS
+from tests.docs.support.sessions import Stage, Step, sessions
 
 
 def reprint(document: Path) -> bool:

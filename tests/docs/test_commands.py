@@ -71,13 +71,6 @@ FIELDS = {
 }
 
 
-@pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    data = tmp_path_factory.mktemp("data")
-    with ServerProcess.start(data, "--durability=none") as running:
-        yield running
-
-
 @pytest.fixture
 def client(server: ServerProcess) -> Iterator[Redis]:
     """Of a queue with a job in each state, and a cron schedule."""

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.python_api import documented
-from tests.docs.sessions import DOCUMENTS
+from tests.docs.support.pages import DOCUMENTS
+from tests.docs.support.python_api import documented
 from tests.support.repository import DOCS
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.docs.pages import Page
+from tests.docs.support.pages import NO_SERVER, Page, local
 
 TEXT = """\
 ## Right
@@ -28,7 +28,7 @@ url = "redis://localhost:6379"
 @pytest.fixture
 def page(tmp_path):
     (tmp_path / "page.md").write_text(TEXT)
-    return Page(str(tmp_path / "page.md"))
+    return Page(tmp_path / "page.md")
 
 
 def test_the_blocks_of_a_section_share_their_names(page):
@@ -42,4 +42,10 @@ def test_the_blocks_of_a_section_share_their_names(page):
 @pytest.mark.parametrize(("heading", "why"), [("Wrong", "line 13"), ("Gone", "has no")])
 def test_a_wrong_or_missing_example_fails(page, heading, why):
     with pytest.raises(AssertionError, match=why):
-        page.run(heading, {}, "")
+        page.run(heading, {}, NO_SERVER)
+
+
+@pytest.mark.parametrize("code", ["App()", "Redis(port=6379)", "redis://[::1]:6380"])
+def test_code_for_a_developers_own_server_is_refused(code):
+    with pytest.raises(AssertionError, match="not for the test's server"):
+        local(code, NO_SERVER)

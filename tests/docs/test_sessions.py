@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import re
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.docs.sessions import DOCUMENTS, Session, Stage, Step, sessions
-from tests.docs.terminal import Terminal
+from tests.docs.support.pages import DOCUMENTS
+from tests.docs.support.sessions import Session, Stage, Step, sessions
+from tests.docs.support.shell import Shell
+from tests.docs.support.terminal import Terminal
 from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
 
 
 def _starts_python(session: Session) -> bool:
-    return any(re.match("python|felixresp [a-z]", x.command) for x in session.steps)
+    return any(
+        re.match("python|pytest|felixresp [a-z]", x.command) for x in session.steps
+    )
 
 
 SESSIONS = [
@@ -68,15 +71,13 @@ def test_another_receipt_does_not_hold_for_one_that_was_printed(tmp_path: Path) 
 
 
 @pytest.fixture(scope="module")
-def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    with ServerProcess.start(tmp_path_factory.mktemp("data")) as server:
-        terminal = Terminal(server.port)
-        for number in range(1, 12):
-            terminal.ask(f'XADD jobs {number}-0 job "n\\n{number}"')
-        terminal.ask("XGROUP CREATE jobs workers 0")
-        terminal.ask("XREADGROUP GROUP workers alice STREAMS jobs >")
-        terminal.close()
-        yield server.port
+def port(server: ServerProcess) -> int:
+    Shell(server.port).run(
+        *(f'XADD jobs {number}-0 job "n\\n{number}"' for number in range(1, 12)),
+        "XGROUP CREATE jobs workers 0",
+        "XREADGROUP GROUP workers alice STREAMS jobs >",
+    )
+    return server.port
 
 
 @needs("redis-cli")

@@ -30,7 +30,7 @@ from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.application import Application
 from felixresp.worker import Worker
 from tests.celery.running import Shop
-from tests.docs.rules import printed
+from tests.docs.support.rules import printed
 from tests.router.running import Plain
 from tests.shards import outage_app
 from tests.shards.nodes import Node, key_in

@@ -1,6 +1,6 @@
 """The commands that the manual gives for changing a password."""
 
-from tests.docs.pages import Page
+from tests.docs.support.pages import Page
 
 
 def commands(page: str, new: str) -> list[str]:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.docs.sessions import Stage, sessions
+from tests.docs.support.sessions import Stage, sessions
 from tests.support.repository import DOCS
 from tests.support.server_process import HOST, ServerProcess
 from tests.system.simulated import DEADLINE_S, Simulated, fetch

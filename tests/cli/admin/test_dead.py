@@ -10,7 +10,7 @@ import pytest
 from redis import Redis
 
 from tests.cli.calls import Calls
-from tests.docs.rules import printed
+from tests.docs.support.rules import printed
 from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.jobs import bury
 

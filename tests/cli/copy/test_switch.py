@@ -18,7 +18,7 @@ from redis import Redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
-from tests.docs.pages import Page
+from tests.docs.support.pages import Page
 from tests.support import fork_server
 from tests.support.needs import needs
 from tests.support.server_process import HOST, ServerProcess, free_port

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from importlib import import_module
 from unittest.mock import Mock
 
@@ -15,7 +14,8 @@ from django.db import connection, transaction
 from django.test.utils import setup_test_environment
 
 from felixresp.client.round_trips import fields_of
-from tests.docs.pages import Page
+from tests.docs.support.commands import split
+from tests.docs.support.pages import Page
 
 PAGE = Page("guides/django-and-taskiq.md")
 
@@ -52,7 +52,7 @@ def test_a_task_runs(app, worker):
 
 
 def test_the_workers_command_exists():
-    _, program, name, *words = shlex.split(
+    ((_, program, name, *words),) = split(
         *PAGE.blocks("sh", "Define a task and start a worker")
     )
     command = load_command_class(get_commands()[name], name)
@@ -93,6 +93,7 @@ def test_cron_runs_do_not_pile_up(app, tasks, worker):
     tasks.warehouse = Mock()
     app.set_up("default")
     schedule = fields_of(*app.server.call("XCRON", "LIST", "default"))
+    app.server.call("XCRON", "DEL", "default", schedule["name"])  # It might fire now.
     for _ in range(2):
         app.server.call("XADD", "default", "*", *schedule["fields"])
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import shlex
 import signal
 import subprocess
 import tempfile
@@ -16,8 +15,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from tests.crash.frameworks.installing import install
-from tests.docs.pages import Page
-from tests.support.server_process import HOST, ServerProcess, environment
+from tests.docs.support.commands import split, variables
+from tests.docs.support.pages import Page
+from tests.docs.support.shell import Shell
+from tests.support.server_process import ServerProcess
 from tests.support.waiting import until
 
 GUIDE = Page("guides/frameworks.md")
@@ -33,15 +34,15 @@ _SECTIONS = {  # By heading: the framework's folder, and the language of its exa
 
 
 def start_server(folder: Path, heading: str = "Start a server") -> ServerProcess:
-    _, *flags = shlex.split(GUIDE.blocks("sh", heading)[0])
+    ((_, *flags),) = split(GUIDE.blocks("sh", heading)[0])
     return ServerProcess.start(folder / "data", *flags)
 
 
 def exported(server: ServerProcess, heading: str = "Start a server") -> dict[str, str]:
     """Return the variable that a section exports, with this server's address."""
-    _, assignment = shlex.split(GUIDE.blocks("sh", heading)[-1])
-    name, value = assignment.split("=")
-    return {name: value.replace("localhost:6379", f"{HOST}:{server.port}")}
+    shell = Shell(server.port)
+    shell.run(GUIDE.blocks("sh", heading)[-1])
+    return shell.exported
 
 
 def _run_section(heading: str, installed: Path, folder: Path, url: dict) -> None:
@@ -61,7 +62,7 @@ def _run_section(heading: str, installed: Path, folder: Path, url: dict) -> None
         shell = subprocess.Popen(
             ["sh", "-ec", *GUIDE.blocks("sh", heading)],
             cwd=folder,
-            env=environment() | paths | url,
+            env=variables() | paths | url,
             stdout=output,
             stderr=output,
             start_new_session=True,

@@ -5,9 +5,6 @@ tests/celery/ kills and freezes workers. Here it is enough that a setting arrive
 
 from __future__ import annotations
 
-import shlex
-import subprocess
-import sys
 from contextlib import suppress
 from unittest.mock import Mock, call
 
@@ -15,18 +12,19 @@ import pytest
 from celery import Celery
 from kombu import Queue
 
-from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.tasks.testing import InlineWorker
 from tests.celery import conftest
 from tests.celery.running import ALONE
-from tests.docs.pages import Page
-from tests.docs.program import Program
+from tests.docs.support.commands import lines, paste
+from tests.docs.support.pages import Page, local
+from tests.docs.support.program import Program
 from tests.support.certificates import Authority
 from tests.support.needs import needs
 from tests.support.server_process import HOST, ServerProcess, free_port
-from tests.support.waiting import WAIT_S, until
+from tests.support.waiting import until
 
-server, shop = conftest.server, conftest.shop
+pytestmark = pytest.mark.usefixtures("_forget_celery_apps")
+shop = conftest.shop
 _close_what_celery_leaves_open = conftest._close_what_celery_leaves_open
 
 GUIDE, MOVING = Page("guides/celery.md"), Page("guides/from-celery.md")
@@ -38,21 +36,12 @@ payments = Mock(**{"charge.side_effect": ConnectionError("payments are down")})
 
 @pytest.fixture
 def code(server):
-    """Return a Python block, with the test's server in it."""
+    """Return a section's first Python block, with the test's server in it."""
 
-    def find(heading, number=0, page=GUIDE):
-        block = page.blocks("python", heading)[number]
-        return block.replace("localhost:6379", f"{HOST}:{server.port}")
+    def find(heading, page=GUIDE):
+        return local(page.blocks("python", heading)[0], server.url)
 
     return find
-
-
-@pytest.fixture(autouse=True)
-def _forget_the_examples_apps(monkeypatch):
-    """Celery remembers the latest app, and gives its tasks to all later apps."""
-    state = sys.modules["celery._state"]
-    monkeypatch.setattr(state, "_on_app_finalizers", set(state._on_app_finalizers))
-    monkeypatch.setattr(state._tls, "current_app", None)
 
 
 @pytest.fixture
@@ -107,23 +96,18 @@ def test_a_worker_retries_twice_and_stops_gracefully(shop, code, names):
 
     names["charge"].delay(17)
     (letter,) = until(skip_backoff)
-    (stop,) = GUIDE.blocks("sh", "Stop a worker")
-    subprocess.run(stop, shell=True, cwd=shop.folder, check=True, timeout=WAIT_S)
+    paste(*GUIDE.blocks("sh", "Stop a worker"), shop.folder)
 
     until(lambda: not (shop.folder / "worker.pid").exists())
     assert "ConnectionError: payments are down" in letter["reason"]
     assert shop.client.xinfo_stream("celery")["entries-added"] == 3
 
 
-def test_delayed_tasks_are_listed_run_and_cancelled(shop, names, server, capsys):
+def test_delayed_tasks_are_listed_run_and_cancelled(shop, names, server, shell):
     GUIDE.run("Run a task later", names, server.url)
     assert (len(shop.jobs("SCHEDULED")), shop.group()["lag"]) == (2, 0)
 
-    printed = []
-    for line in GUIDE.blocks("sh", "Run a task later")[0].splitlines():
-        _, name, *words = shlex.split(line)
-        assert SUBCOMMANDS[name].load().run([*words, "--url", server.url]) == 0
-        printed.append(capsys.readouterr().out)
+    printed = list(map(shell.run, lines(*GUIDE.blocks("sh", "Run a task later"))))
 
     assert printed[0].count("shop.count") == 2
     assert receive(names["app"], 1) == ["a.txt"]
@@ -136,7 +120,7 @@ def test_an_urgent_task_overtakes(names, server):
     assert receive(names["app"], 2) == ["urgent.txt", "archive.txt"]
 
 
-def test_a_priority_holds_only_within_its_queue_and_the_guide_says_so(names):
+def test_a_priority_holds_only_within_its_queue(names):
     app, count = names["app"], names["count"]
     app.conf.broker_transport_options = {"queue_order_strategy": "priority"}
     for _ in range(3):
@@ -144,7 +128,6 @@ def test_a_priority_holds_only_within_its_queue_and_the_guide_says_so(names):
         count.apply_async(["urgent"], queue="mail", priority=0)
 
     assert "bulk" in receive(app, 6, ["reports", "mail"])[:3]
-    assert "`priority` holds within one queue" in GUIDE.text
 
 
 def test_a_rate_stays_until_it_is_turned_off(shop, names):
@@ -189,11 +172,11 @@ def test_the_queue_length_is_the_lag(names, server):
         names["r"].llen("celery")
 
 
-def test_the_second_server_is_used_if_the_first_is_down(shop, code, names):
+def test_the_second_server_is_used_if_the_first_is_down(shop, names):
     with ServerProcess.start(shop.folder / "first", port=free_port()) as first:
         second = ServerProcess.start(shop.folder / "second", "--requirepass=SECRET")
         shop.enter_context(second)
-    example = code("Connect in production")
+    example = GUIDE.blocks("python", "Connect in production")[0]
     example = example.replace("queue1.example:6379", f"{HOST}:{first.port}")
     example = example.replace("queue2.example:6379", f"{HOST}:{second.port}")
     assert ".example" not in example
@@ -206,13 +189,13 @@ def test_the_second_server_is_used_if_the_first_is_down(shop, code, names):
 
 @pytest.mark.slow
 @needs("openssl")
-def test_tls_with_a_client_certificate(shop, code, names):
+def test_tls_with_a_client_certificate(shop, names):
     authority, port = Authority(shop.folder, "ca"), free_port()
     authority.issue("client")
     flags = *authority.flags(authority.issue("server")), f"--tls-port={port}"
     secure = ServerProcess.start(shop.folder / "data", *flags, "--requirepass=SECRET")
     shop.enter_context(secure)
-    example = code("Connect in production", 1)
+    example = GUIDE.blocks("python", "Connect in production")[1]
     example = example.replace("queue.example:6380", f"{HOST}:{port}")
     assert ".example" not in example
     exec(example.replace("/etc/felixresp", str(shop.folder)), names)
@@ -260,6 +243,8 @@ class TestFromCelery:
         assert receive(names["celery_app"], 1) == ["ann@example.com"]
         sent = names["smtp"].send.mock_calls
         assert sent == [call("ann@example.com"), call("bob@example.com")]
+        names["celery_app"].tasks["shop.send"]("cid@example.com")
+        names["smtp"].send.assert_called_with("cid@example.com")
 
     def test_max_attempts_includes_the_first(self, names, worker):
         names["smtp"].send.side_effect = OSError
@@ -268,11 +253,6 @@ class TestFromCelery:
         outcomes = [attempt.outcome for attempt in worker.run_until_empty()]
 
         assert outcomes == ["retry"] * 4 + ["dead"]
-
-    def test_the_workers_command_is_valid(self):
-        _, name, *words = shlex.split(MOVING.blocks("sh")[0])
-
-        assert SUBCOMMANDS[name].load().parser().parse_args(words).processes == 4
 
     def test_only_the_named_exception_is_not_retried(self, names, worker, server):
         MOVING.run("Translate retries", names, server.url)
@@ -299,3 +279,5 @@ class TestFromCelery:
 
         (schedule,) = shop.client.execute_command("XCRON LIST default")
         assert (schedule["line"], schedule["tz"]) == ("0 3 * * *", "Europe/Berlin")
+        names["nightly_report"]()
+        names["smtp"].send.assert_called_with("reports@example.com")

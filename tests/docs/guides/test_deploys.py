@@ -10,24 +10,21 @@ from redis import ResponseError
 
 from felixresp.tasks import App, current_job
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.guides import modules
-from tests.docs.guides.modules import commands, new_module
-from tests.docs.pages import Page
+from tests.docs.support.pages import Page
 from tests.support.replies import as_dict
-from tests.tasks import conftest as shared
 from tests.tasks.deploy import conftest as deploy
 
 PAGE = Page("guides/deploys.md")
-server, client, fleet = modules.server, shared.client, deploy.fleet
+fleet = deploy.fleet
 pytestmark = pytest.mark.usefixtures("client")
 
 
 @pytest.fixture
-def version(server, monkeypatch):
+def version(server, new_module):
     """Makes a module ``shop`` with nothing but the code under a heading."""
 
     def version(heading):
-        shop = new_module("shop", monkeypatch)
+        shop = new_module("shop")
         shop.app = App(server.url)
         shop.current_job, shop.timedelta = current_job, timedelta
         PAGE.run(heading, vars(shop), server.url)
@@ -85,10 +82,9 @@ def test_a_suspended_job_runs_only_the_new_step(old, version, capsys):
     assert capsys.readouterr().out == "Welcome, ann\nRegistered ann\n"
 
 
-def test_a_rate_set_by_hand_lasts_until_the_code_changes(old, version, fleet):
+def test_a_rate_set_by_hand_lasts_until_the_code_changes(old, version, fleet, shell):
     fleet.start_app(old.app)
-    ((_, *words),) = commands(PAGE, "Change a limit without a deploy")
-    fleet.admin.call(*words)
+    shell.run(*PAGE.blocks("sh", "Change a limit without a deploy"))
     fleet.start_app(old.app)
     fleet.wait()
     assert fleet.setting("rate") == "5 1000"

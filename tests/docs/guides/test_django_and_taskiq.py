@@ -3,27 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
-import shlex
 import shutil
-import subprocess
-import sys
 from collections import defaultdict
 from pathlib import Path
 from unittest.mock import AsyncMock
 
 import django
 import pytest
-import redis
 from taskiq.cli.worker.args import WorkerArgs
 
-from tests.docs.pages import Page
-from tests.support.repository import ROOT
-from tests.support.server_process import ServerProcess, environment
+from tests.docs.support.commands import parse, paste, split
+from tests.docs.support.pages import Page, local
 from tests.support.waiting import until
 from tests.tasks.integrations.test_taskiq import dead_letters, working
-from tests.tasks.worker.conftest import Command
 
 PAGE = Page("guides/django-and-taskiq.md")
 OUTBOX = Page("guides/outbox.md")
@@ -42,20 +35,6 @@ class Order(models.Model):
 """
 
 
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("data")
-    with ServerProcess.start(directory, "--durability=none") as running:
-        yield running
-
-
-@pytest.fixture
-def client(server):
-    with redis.Redis.from_url(server.url, decode_responses=True) as connected:
-        connected.flushall()
-        yield connected
-
-
 @pytest.fixture
 def project(server, tmp_path):
     """Has each example in the file that its first line names."""
@@ -70,36 +49,27 @@ def project(server, tmp_path):
         path = tmp_path / name
         path.parent.mkdir(exist_ok=True)
         path.with_name("__init__.py").touch()
-        path.write_text(code.replace("redis://localhost:6379", server.url))
+        path.write_text(local(code, server.url))
     return tmp_path
 
 
 def run_scenarios(project, settings, selection):
     """Django can be set up only once in a process."""
     shutil.copy(Path(__file__).with_name("django_scenarios.py"), project)
-    paths = filter(None, [str(ROOT), os.getenv("PYTHONPATH")])
-    variables = environment() | {
-        "DJANGO_SETTINGS_MODULE": settings,
-        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-        "PYTEST_PLUGINS": "felixresp.pytest_plugin",
-        "PYTHONPATH": os.pathsep.join(paths),
-    }
-    command = [sys.executable, "-m", "pytest", "django_scenarios.py", "-k", selection]
-    subprocess.run(command, cwd=project, env=variables, check=True, timeout=120)
+    command = f"pytest django_scenarios.py -k '{selection}'"
+    paste(f"DJANGO_SETTINGS_MODULE={settings} {command}", project)
 
 
 @pytest.mark.slow
-def test_the_backend_and_a_plain_app(project, server, client):
+def test_the_backend_and_a_plain_app(project, client, start):
     run_scenarios(project, "mysite.settings", "not outbox")  # It creates the tables.
     client.flushall()
     client.xadd("default", {"task": "reports.tasks.count_orders"})
-    words = shlex.split(*PAGE.blocks("sh", "A plain App in Django"))[2:]
+    options = parse(*PAGE.blocks("sh", "A plain App in Django"))
 
-    worker = Command(project, server.url, [*words, "--processes=1"])
-    try:
-        until(lambda: "attempt 1 done" in worker.log)
-    finally:
-        worker.stop()
+    worker = start(app=options.app)
+
+    until(lambda: "attempt 1 done" in worker.log)
 
 
 @pytest.mark.slow
@@ -112,7 +82,7 @@ def test_taskiq_retries_until_a_permanent_error(server, client):
     notify = AsyncMock(side_effect=[OSError, ValueError("no such order")])
     names = {"__name__": __name__, "warehouse": AsyncMock(notify=notify)}
     PAGE.run("taskiq", names, server.url)
-    arguments = WorkerArgs.from_cli(shlex.split(*PAGE.blocks("sh", "taskiq"))[2:])
+    arguments = WorkerArgs.from_cli(split(*PAGE.blocks("sh", "taskiq"))[0][2:])
 
     async def main():
         await names["notify_warehouse"].kiq(17)

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import shlex
 import subprocess
-from string import Template
 
 import pytest
 import redis
 
-from felixresp.cli.subcommands import SUBCOMMANDS
 from tests.docs.guides.frameworks import GUIDE, exported, start_server
 from tests.support.needs import needs
 from tests.support.server_process import HOST, environment
@@ -65,14 +62,11 @@ def test_the_server_has_a_memory_limit(client):
     assert settings["maxmemory-expire-results"] == "yes"
 
 
-def test_the_queues_include_a_frameworks_list(server, client, capsys):
+def test_the_queues_include_a_frameworks_list(server, client, shell):
     client.lpush("celery", "job")
-    (line,) = GUIDE.blocks("sh", "Watch the queues")
-    _, name, *words = shlex.split(Template(line).substitute(exported(server)))
+    shell.exported = exported(server)
 
-    SUBCOMMANDS[name].load().run(words)
-
-    assert "celery" in capsys.readouterr().out
+    assert "celery" in shell.run(*GUIDE.blocks("sh", "Watch the queues"))
 
 
 @needs("Symfony Messenger")

@@ -4,29 +4,28 @@ tests/cli/copy/test_switch.py."""
 from __future__ import annotations
 
 import re
-import shlex
-import subprocess
-import sys
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
+import yaml
 
-from tests.commands.clock import ClockedDriver
-from tests.docs.pages import Page
+from felixresp.config import VARIABLES
+from tests.docs.support.clocked_client import ClockedClient, comes_after, typed
+from tests.docs.support.commands import lines, paste, split
+from tests.docs.support.pages import NO_SERVER, Page, local
+from tests.docs.support.shell import Shell
 from tests.support.needs import needs
-from tests.support.server_process import ServerProcess, environment, free_port
-from tests.support.waiting import WAIT_S
+from tests.support.repository import ROOT
+from tests.support.server_process import (
+    HOST,
+    SETTINGS,
+    ServerProcess,
+    free_port,
+)
 from tests.worker.running import dead_letters
-
-from .clocked_client import NO_SERVER, ClockedClient, comes_after, typed
 
 PAGE = Page("guides/from-redis.md")
 MINUTE_MS = 60_000
-
-
-@pytest.fixture
-def clock():
-    return ClockedDriver()
 
 
 @pytest.fixture
@@ -86,47 +85,46 @@ def test_mode_redis_neither_limits_attempts_nor_redelivers(clock, worker):
     assert comes_after(clock, 60 * MINUTE_MS) == []
 
 
+def test_the_server_of_the_compose_file_is_healthy_and_runs_scripts(tmp_path):
+    service = yaml.safe_load(*PAGE.blocks("yaml"))["services"]["redis"]
+    _, *health_check = service["healthcheck"]["test"]
+    (volume,) = service["volumes"]
+
+    with (
+        patch.dict(SETTINGS, service["environment"], FELIX_BIND=HOST),
+        ServerProcess.start(tmp_path) as server,
+    ):
+        printed = Shell(server.port).run(" ".join(health_check), "EVAL 'return 7' 0")
+
+    assert printed == "ready\n(integer) 7\n"
+    assert service["environment"].keys() <= set(VARIABLES)
+    assert f"FELIX_DIR={volume.split(':')[1]}\n" in (ROOT / "Dockerfile").read_text()
+
+
 def save(directory, *headings):
     for heading in headings:
         for code in PAGE.blocks("python", heading):
-            (directory / code.split()[1]).write_text(code)
-
-
-def shell(line, directory):
-    """Return the output. pytest gets our fixtures even if they are not installed."""
-    line = line.replace("pytest", f"{shlex.quote(sys.executable)} -m pytest")
-    plugins = {
-        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-        "PYTEST_PLUGINS": "felixresp.pytest_plugin",
-    }
-    return subprocess.run(
-        ["sh", "-c", line],
-        cwd=directory,
-        env=environment() | plugins,
-        stdout=subprocess.PIPE,
-        text=True,
-        timeout=2 * WAIT_S,
-        check=False,
-    ).stdout
+            (directory / code.split()[1]).write_text(local(code, NO_SERVER))
 
 
 @needs("redis-server", "redis-cli")
 @pytest.mark.slow
-def test_a_suite_runs_on_both_servers_by_a_variable(tmp_path, monkeypatch):
-    def start(line):
-        line = line.replace("felixresp", f"{shlex.quote(sys.executable)} -m felixresp")
-        ready = re.compile("Ready to accept|ready on")
-        return ServerProcess(["sh", "-c", f"exec {line.removesuffix('&')}"], ready)
-
+def test_a_suite_runs_on_both_servers_by_a_variable(tmp_path):
     headings = "In any language", "Differences to expect"
     save(tmp_path, *headings)
-    monkeypatch.setenv("TMPDIR", str(tmp_path))
-    ports = {"7001": str(free_port()), "7002": str(free_port())}
+    ports = {"7001": free_port(), "7002": free_port()}
     script = "".join(code for one in headings for code in PAGE.blocks("sh", one))
-    lines = re.sub("700[12]", lambda found: ports[found[0]], script).splitlines()
+    script = re.sub("700[12]", lambda found: str(ports[found[0]]), script)
+    commands = lines(script.replace("$(mktemp -d)", str(tmp_path / "data")))
+    theirs, ours = (words[1:-1] for words in split(*commands[:2]))
 
-    with start(lines[0]), start(lines[1]):
-        on_redis, by_default, _, in_mode_redis = [shell(x, tmp_path) for x in lines[2:]]
+    with (
+        ServerProcess.start(tmp_path, *ours) as server,
+        ServerProcess.start_redis(tmp_path, *theirs),
+    ):
+        on_redis, by_default, _, in_mode_redis = [
+            paste(f"{line} || true", tmp_path, server.port) for line in commands[2:]
+        ]
 
     assert "= 2 passed" in on_redis
     assert "= 1 failed, 1 passed" in by_default
@@ -141,7 +139,7 @@ def test_the_parametrized_fixture_runs_each_test_on_both_servers(tmp_path):
     save(tmp_path, "In any language", "In one pytest run", "Differences to expect")
     [shown] = PAGE.blocks("text", "In one pytest run")
 
-    output = shell("pytest -v", tmp_path)
+    output = paste("! pytest -v", tmp_path)
 
     for line in shown.splitlines():
         assert line in output

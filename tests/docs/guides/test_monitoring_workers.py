@@ -13,24 +13,20 @@ import sentry_sdk
 import yaml
 
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.guides import modules
-from tests.docs.guides.modules import commands, new_module, worker_options
-from tests.docs.pages import Page
+from tests.docs.support.commands import parse
+from tests.docs.support.pages import Page
 from tests.support.needs import needs
 from tests.support.server_process import free_port
 from tests.support.waiting import WAIT_S, until
-from tests.tasks import conftest as shared
-from tests.tasks.worker import conftest as workers
 
 PAGE = Page("guides/monitoring-workers.md")
 FIRST = "Monitoring workers"
-server, client, start = modules.server, shared.client, workers.start
 pytestmark = pytest.mark.usefixtures("client")
 
 
 @pytest.fixture
-def shop(server, monkeypatch):
-    shop = new_module("shop", monkeypatch)
+def shop(server, new_module):
+    shop = new_module("shop")
     PAGE.run(FIRST, vars(shop), server.url)
     with closing(shop.app):
         yield shop
@@ -48,14 +44,14 @@ def shapes(log):
 
 
 def test_the_commands_set_the_level_and_the_port():
-    quiet, serving = map(worker_options, commands(PAGE))
+    quiet, serving = map(parse, PAGE.blocks("sh"))
 
     assert (quiet.log_level, serving.http) == ("warning", ("*", 9400))
 
 
 @pytest.mark.slow
 def test_a_worker_logs_and_serves_what_is_shown(shop, start, tmp_path):
-    (tmp_path / "shop.py").write_text(*PAGE.blocks("python", FIRST))
+    (tmp_path / "shop.py").write_text(PAGE.source(shop.app.url, FIRST))
     port = str(free_port())
     worker = start("--http", port, app="shop:app")
     shop.send.enqueue("ann@example.com").result(WAIT_S)
@@ -69,17 +65,16 @@ def test_a_worker_logs_and_serves_what_is_shown(shop, start, tmp_path):
     assert [get(**probe["httpGet"]) for probe in probes.values()] == ["ok\n"] * 2
     _, _, *arguments = service["healthcheck"]["test"]
     subprocess.run([sys.executable, *arguments], check=True, timeout=WAIT_S)
-    served = get(port, "/metrics")
-    for name in re.findall(
-        r"felixresp_worker_\w+", Page("reference/jobs/workers.md").text
-    ):
-        assert f"# TYPE {name} " in served
+    served = re.findall(r"# TYPE (\w+)", get(port, "/metrics"))
+    named = re.findall(r"felixresp_worker_\w+", Page("reference/jobs/workers.md").text)
+    assert named
+    assert set(named) <= set(served)
 
 
 @pytest.mark.slow
 def test_the_lines_about_jobs_go_to_the_handlers_of_the_app(shop, start, tmp_path):
-    (logging,) = PAGE.blocks("python", "Use your own log handlers")
-    (tmp_path / "shop.py").write_text(PAGE.blocks("python", FIRST)[0] + logging)
+    code = PAGE.source(shop.app.url, FIRST, "Use your own log handlers")
+    (tmp_path / "shop.py").write_text(code)
     worker = start(app="shop:app")
     job = shop.send.enqueue("ann@example.com")
     job.result(WAIT_S)
@@ -115,7 +110,6 @@ def test_the_queries_give_the_failure_rate_and_the_share_of_slots(tmp_path):
 
 def test_sentry_gets_one_event_for_a_dead_letter(shop, monkeypatch):
     events = []
-    monkeypatch.delenv("SENTRY_DSN", raising=False)
     sentry = sentry_sdk.Client(
         before_send=lambda event, _: events.append(event), default_integrations=False
     )

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-import shlex
 import sqlite3
 import subprocess
 import sys
@@ -18,80 +17,57 @@ from unittest.mock import Mock, patch
 
 import psycopg
 import pytest
-import redis
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 from felixresp.tasks import App, JobFailed, outbox_sql
 from felixresp.tasks.outbox.table import COLUMNS, TABLE
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.pages import Page
+from tests.docs.support.commands import lines, parse, paste
+from tests.docs.support.pages import NO_SERVER, Page, local
 from tests.support.needs import NODE_MODULES, needs
-from tests.support.repository import DOCS, ROOT
-from tests.support.server_process import ServerProcess, environment
+from tests.support.server_process import environment
 from tests.support.waiting import WAIT_S, until
-from tests.tasks.worker.conftest import Command
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("client")]
 GUIDE = Page("guides/outbox.md")
 ORDERS = "CREATE TABLE orders AS SELECT 17 AS id, false AS is_paid"
-FORMAT = (DOCS / "reference/job-format.md").read_text()
-
-
-def blocks(page, language):
-    return re.findall(rf"(?ms)^```{language}\n(.*?)^```", page)
-
-
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with ServerProcess.start(tmp_path_factory.mktemp("data")) as running:
-        yield running
+FORMAT = Page("reference/job-format.md")
 
 
 @pytest.fixture
-def python(tmp_path):
-    """Runs in a directory with the guide's shop.py."""
-    (tmp_path / "shop.py").write_text(GUIDE.blocks("python")[0])
-    variables = environment() | {"PYTHONPATH": str(ROOT)}
-    variables["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
-
-    def run(*words):
-        command = [sys.executable, *words]
-        subprocess.run(command, cwd=tmp_path, env=variables, check=True, timeout=120)
-
-    return run
+def project(server, tmp_path):
+    (tmp_path / "shop.py").write_text(local(GUIDE.blocks("python")[0], server.url))
+    return tmp_path
 
 
-def test_a_rolled_back_order_sends_no_mail(python, server, tmp_path):
-    place_orders, work = map(shlex.split, GUIDE.blocks("sh")[0].splitlines())
-    python(*place_orders[1:])
-    with closing(sqlite3.connect(tmp_path / "shop.db")) as connection, connection:
-        connection.execute(*blocks(FORMAT, "sql"))
+def test_a_rolled_back_order_sends_no_mail(project, start):
+    place_orders, work = lines(GUIDE.blocks("sh")[0])
+    paste(place_orders, project)
+    with closing(sqlite3.connect(project / "shop.db")) as connection, connection:
+        connection.execute(*FORMAT.blocks("sql"))
 
-    worker = Command(tmp_path, server.url, [*work[2:], "--processes=1"])
-    try:
-        until(lambda: worker.log.count("attempt 1 done") == 2)
-    finally:
-        worker.stop()
+    worker = start(app=parse(work).app)
+    until(lambda: worker.log.count("attempt 1 done") == 2)
+    worker.stop()
 
     # Another thread's log line, which begins with the year, may come before the \n.
     mails = re.findall(r"mail to (\S+) about order (17|1)", worker.log)
     assert sorted(mails) == [("ann@example.com", "1"), ("ann@example.com", "17")]
 
 
-def test_the_guides_test_passes(python, tmp_path):
-    (tmp_path / "test_shop.py").write_text(*GUIDE.blocks("python", "In tests"))
+def test_the_guides_test_passes(project):
+    (project / "test_shop.py").write_text(*GUIDE.blocks("python", "In tests"))
 
-    python("-m", "pytest", "-q", "-p", "felixresp.pytest_plugin", "test_shop.py")
+    paste("pytest test_shop.py", project)
 
 
 @pytest.fixture
-def names(server):
+def names():
     """The globals of an example that creates an app."""
     names = {"__name__": __name__, "App": App, "warehouse": Mock(), "sms": Mock()}
     yield names
-    with closing(names["app"]), redis.Redis.from_url(server.url) as client:
-        client.flushall()
+    names["app"].close()
 
 
 @pytest.fixture
@@ -153,7 +129,7 @@ def test_alembic_is_told_to_create_the_table_and_to_ignore_it(monkeypatch):
     alembic = Mock()  # It is no dependency of the tests.
     monkeypatch.setitem(sys.modules, "alembic", alembic)
     names = {"context": alembic.context, "connection": None, "target_metadata": None}
-    GUIDE.run("Create the table with Alembic", names, "")
+    GUIDE.run("Create the table with Alembic", names, NO_SERVER)
     names["upgrade"]()
 
     alembic.op.execute.assert_called_once_with(outbox_sql("postgresql"))
@@ -178,19 +154,19 @@ def test_a_code_expires_in_the_table(names, sqlite, server):
 
 
 def test_every_column_is_described():
-    table = FORMAT.partition("## The outbox table")[2].partition("\n## ")[0]
+    table = FORMAT.text.partition("## The outbox table")[2].partition("\n## ")[0]
     cells = " ".join(re.findall(r"(?m)^\| (.*?) \|", table))
 
     assert set(re.findall(r"`(\w+)`", cells)) == {"seq", *COLUMNS}
 
 
 @needs("node-redis")
-def test_node_enqueues(server):
+def test_node_enqueues(server, client):
     variables = environment() | {"NODE_PATH": NODE_MODULES, "REDIS_URL": server.url}
-    command = ["node", "-e", *blocks(FORMAT, "js")]
+    command = ["node", "-e", *FORMAT.blocks("js")]
     job_id = subprocess.check_output(command, env=variables, text=True, timeout=WAIT_S)
 
-    with closing(App(server.url)) as app, redis.Redis.from_url(server.url) as client:
+    with closing(App(server.url)) as app:
         app.task(name="shop.send", queue="mail")(lambda to, order: [to, order])
         InlineWorker(app).run_until_empty()
         result = json.loads(client.get(f"{{mail}}:result:{job_id.strip()}"))

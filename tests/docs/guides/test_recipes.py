@@ -9,10 +9,8 @@ import redis
 
 from felixresp.system.time_zones import find_zone
 from tests.commands.clock import ClockedDriver
-from tests.docs.pages import Page
-from tests.support.server_process import ServerProcess
-
-from .clocked_client import NO_SERVER, ClockedClient, comes_after, typed
+from tests.docs.support.clocked_client import ClockedClient, comes_after, typed
+from tests.docs.support.pages import NO_SERVER, Page
 
 PAGE = Page("guides/recipes.md")
 
@@ -24,28 +22,24 @@ def after(*headings):
     return clock
 
 
-@pytest.fixture(scope="module")
-def url(tmp_path_factory):
-    with ServerProcess.start(tmp_path_factory.mktemp("data")) as server:
-        yield server.url
+@pytest.fixture
+def run_after(server, shell):
+    def run_after(commands, heading):
+        shell.run("FLUSHALL", commands)
+        names = {"redis": redis}
+        PAGE.run(heading, names, server.url)
+        return names
+
+    return run_after
 
 
-def run_after(commands, heading, url):
-    with redis.from_url(url) as client:
-        for line in commands.splitlines():
-            client.execute_command(line)
-    names = {"redis": redis}
-    PAGE.run(heading, names, url)
-    return names
-
-
-def test_a_ticket_cancels_its_job(url):
-    names = run_after(typed(PAGE, "Run a job later"), "Cancel a scheduled job", url)
+def test_a_ticket_cancels_its_job(run_after):
+    names = run_after(typed(PAGE, "Run a job later"), "Cancel a scheduled job")
     names["r"].close()
 
 
-def test_autoscaling_leaves_out_jobs_that_wait_for_their_key(url):
-    names = run_after(typed(PAGE, "Order per key", "ops"), "Autoscaling", url)
+def test_autoscaling_leaves_out_jobs_that_wait_for_their_key(run_after):
+    names = run_after(typed(PAGE, "Order per key", "ops"), "Autoscaling")
     with names["r"] as r:
         for number in range(100):
             r.xadd("payments", {"account": number % 10})

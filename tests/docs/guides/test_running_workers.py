@@ -13,37 +13,29 @@ import pytest
 from felixresp.cli.worker import parser
 from felixresp.tasks import JobFailed
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.guides import modules
-from tests.docs.guides.modules import commands, new_module, worker_options
-from tests.docs.pages import Page
+from tests.docs.support.commands import lines, parse
+from tests.docs.support.pages import Page
 from tests.support.waiting import WAIT_S
-from tests.tasks import conftest as shared
-from tests.tasks.worker import conftest as workers
 
 PAGE = Page("guides/running-workers.md")
 FIRST = "Start a worker"
 TIMEOUT = "Limit how long a job runs"
 EXPORT = "Let a long job stop early"
 CRASH = "Survive crashes and outages"
-server, client, start = modules.server, shared.client, workers.start
 pytestmark = pytest.mark.usefixtures("client")
 
 
 @pytest.fixture
-def shop(server, monkeypatch):
-    shop = new_module("shop", monkeypatch)
+def shop(server, new_module):
+    shop = new_module("shop")
     for heading in FIRST, TIMEOUT, EXPORT:
         PAGE.run(heading, vars(shop), server.url)
     with closing(shop.app):
         yield shop
 
 
-def source(heading):
-    return "".join(PAGE.blocks("python", FIRST) + PAGE.blocks("python", heading))
-
-
 def test_every_command_fits_the_app(shop):
-    for options in map(worker_options, commands(PAGE)):
+    for options in map(parse, lines(*PAGE.blocks("sh"))):
         assert options.app == "shop:app"
         assert set(options.queues) <= shop.app.queues.keys()
 
@@ -66,7 +58,7 @@ def test_systemd_waits_longer_than_the_drain():
     unit = ConfigParser()
     unit.read_string(*PAGE.blocks("ini"))
 
-    options = worker_options(unit["Service"]["ExecStart"].split())
+    options = parse(unit["Service"]["ExecStart"])
 
     assert unit.getint("Service", "TimeoutStopSec") == options.drain_timeout + 10
 
@@ -95,7 +87,8 @@ def test_an_export_stops_between_pages(shop):
 
 @pytest.mark.slow
 def test_a_timeout_shows_where_the_task_hung(shop, start, tmp_path):
-    code = source(TIMEOUT).replace("60, max_attempts=3", "0.5, max_attempts=1")
+    code = PAGE.source(shop.app.url, FIRST, TIMEOUT)
+    code = code.replace("60, max_attempts=3", "0.5, max_attempts=1")
     (tmp_path / "shop.py").write_text(code)
     (tmp_path / "gzip").write_text("#!/bin/sh\nexec sleep 60\n")
     (tmp_path / "gzip").chmod(0o755)
@@ -109,9 +102,8 @@ def test_a_timeout_shows_where_the_task_hung(shop, start, tmp_path):
 
 @pytest.mark.slow
 def test_the_worker_outlives_a_crash(shop, start, tmp_path):
-    (tmp_path / "shop.py").write_text(source(CRASH))
-    (command,) = commands(PAGE, FIRST)
-    worker = start(app=worker_options(command).app)
+    (tmp_path / "shop.py").write_text(PAGE.source(shop.app.url, FIRST, CRASH))
+    worker = start(app=parse(*PAGE.blocks("sh", FIRST)).app)
 
     PAGE.run(CRASH, vars(shop), shop.app.url)
 

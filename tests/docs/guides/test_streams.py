@@ -2,30 +2,22 @@
 
 from __future__ import annotations
 
-import shlex
 import threading
 from types import SimpleNamespace
 
 import pytest
 
-from felixresp.cli.flags import read
-from tests.commands.clock import ClockedDriver
-from tests.docs.pages import Page
+from tests.docs.support.clocked_client import ClockedClient, comes_after, typed
+from tests.docs.support.commands import parse
+from tests.docs.support.pages import NO_SERVER, Page
 from tests.support.replies import as_dict
 from tests.support.server_process import ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
 from tests.worker.running import program
 
-from .clocked_client import NO_SERVER, ClockedClient, comes_after, typed
-
 PAGE = Page("guides/streams.md")
 BATCH = "Visibility timeout and batch size"
 HOUR_MS = 3_600_000
-
-
-@pytest.fixture
-def clock():
-    return ClockedDriver()
 
 
 @pytest.fixture
@@ -90,9 +82,7 @@ def test_how_long_a_worker_keeps_its_job(clock, r, heading, timeout_ms, dies):
 
 
 def test_the_flags_set_the_same_timeouts():
-    [line] = PAGE.blocks("sh")
-
-    settings = read(shlex.split(line)[1:], {})
+    settings = parse(*PAGE.blocks("sh"))
 
     assert settings.group_visibility_timeout_ms == 600_000
     assert settings.group_disconnect_grace_ms == 10_000
@@ -144,10 +134,10 @@ def test_history_is_trimmed_only_once_it_is_finished(clock, r):
 
 @pytest.mark.slow
 def test_the_worker_outlasts_a_restart_and_ends_on_sigterm(tmp_path):
-    [code], names = PAGE.blocks("python", "Write a worker"), {"__name__": "producer"}
+    names = {"__name__": "producer"}
     with (
         ServerProcess.start(tmp_path, port=free_port()) as server,
-        program(code.replace("redis://localhost:6379", server.url)) as process,
+        program(PAGE.source(server.url, "Write a worker")) as process,
     ):
         PAGE.run("Write a worker", names, server.url)
         until(lambda: names["r"].exists("jobs"))

@@ -11,8 +11,7 @@ import pytest
 import redis
 
 from felixresp.worker import Job, partition_for
-from tests.docs.pages import Page
-from tests.support.server_process import ServerProcess
+from tests.docs.support.pages import Page
 from tests.support.waiting import WAIT_S, until
 from tests.worker.running import fields, running
 
@@ -21,27 +20,20 @@ PAGE = Page("guides/streams-in-python.md")
 pytestmark = pytest.mark.slow  # A worker stops only when its poll has returned.
 
 
-@pytest.fixture(scope="module")
-def url(tmp_path_factory):
-    with ServerProcess.start(tmp_path_factory.mktemp("data")) as server:
-        yield server.url
+@pytest.fixture
+def r(client):
+    """As the page calls it."""
+    return client
 
 
 @pytest.fixture
-def r(url):
-    with redis.from_url(url, decode_responses=True) as client:
-        client.flushall()
-        yield client
-
-
-@pytest.fixture
-def example(url, r):
+def example(server, r):
     """Runs a section after the first one, and returns the page's globals."""
     names = {"__name__": "senders", "r": r, "asyncio": asyncio}
 
     def run(heading, **services):
         names.update(services)
-        PAGE.run(heading, names, url)
+        PAGE.run(heading, names, server.url)
         return names
 
     run("Write a worker")
@@ -162,12 +154,12 @@ def test_a_handler_stops_the_worker(example, r):
     assert [explain(r, "imports", x)["state"] for x in ids] == ["finished", "new"]
 
 
-def test_the_disconnect_grace_shortens_a_claim(example, r, url):
+def test_the_disconnect_grace_shortens_a_claim(example, r, server):
     r.xgroup_create("mail", "senders", mkstream=True)
     example("Crashes and outages")
     id_ = r.xadd("mail", {"to": "ann"})
 
-    with redis.from_url(url) as killed:
+    with redis.from_url(server.url) as killed:
         killed.execute_command("XPOLL mail senders alice VISIBILITY 600000")
         deadline = explain(r, "mail", id_)["until"]
 

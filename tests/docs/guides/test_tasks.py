@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-import shlex
 import socket
 import sqlite3
-import sys
 from contextlib import closing
 from contextvars import copy_context
 from datetime import timedelta
@@ -21,14 +19,13 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from felixresp.cli.admin import dead
 from felixresp.client.round_trips import fields_of
 from felixresp.tasks import App, JobFailed, SerializationError
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.pages import Page
-from tests.support.server_process import HOST, ServerProcess
+from tests.docs.support.commands import lines, parse
+from tests.docs.support.pages import Page, local
+from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S, Deadline, until
-from tests.tasks.worker.conftest import Command
 
 PAGE = Page("guides/tasks.md")
 FIRST = PAGE.blocks("python")[0]
@@ -57,30 +54,21 @@ class Shop(ModuleType):
         return fields_of(*self.ask("XCRON", "LIST", queue))
 
 
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("data")
-    with ServerProcess.start(directory, "--durability=none") as running:
-        yield running
-
-
 @pytest.fixture
-def shop(server, monkeypatch):
-    shop = Shop("shop")
-    monkeypatch.setitem(sys.modules, "shop", shop)
+def shop(server, new_module):
+    shop = new_module("shop", Shop)
     vars(shop).update({name: Mock() for name in SERVICES.split()})
-    exec(FIRST + IMPORTS, vars(shop))
-    shop.app.url = server.url
+    exec(local(FIRST, server.url) + IMPORTS, vars(shop))
     with closing(shop.app):
         shop.ask("FLUSHALL")
         yield shop
     shop.app.close()  # A section may have made another.
 
 
-def test_every_import_comes_before_its_first_use(shop):
+def test_the_page_can_be_pasted_from_top_to_bottom(shop):
     names = {"__name__": "shop"}
     for code in PAGE.blocks("python")[:-1]:  # The last one replaces the app.
-        exec(code.replace("redis://localhost:6379", shop.app.url), names)
+        exec(local(code, shop.app.url), names)
     names["app"].close()
 
 
@@ -110,7 +98,7 @@ def test_arguments_keep_their_types(shop):
         shop.total.enqueue(["tea"])
 
 
-def test_retries_end_in_a_dead_letter_that_can_be_redriven(shop, capsys):
+def test_retries_end_in_a_dead_letter_that_can_be_redriven(shop, shell):
     shop.read("Retries")
     shop.warehouse.notify.side_effect = [OSError("closed")] * 5 + [None]
     job = shop.notify_warehouse.enqueue(17)
@@ -121,10 +109,9 @@ def test_retries_end_in_a_dead_letter_that_can_be_redriven(shop, capsys):
         assert 0.8 * delay <= after - before <= delay
     with pytest.raises(JobFailed, match="Traceback"):
         job.result(timeout=0)
-    listing, redrive = PAGE.blocks("sh", "Retries")[0].splitlines()
-    for line in listing, f"{redrive} --yes":
-        dead.run([*shlex.split(line)[2:], "--url", shop.app.url])
-    assert "OSError: closed" in capsys.readouterr().out
+    listing, redrive = lines(*PAGE.blocks("sh", "Retries"))
+    assert "OSError: closed" in shell.look(listing)
+    shell.run(redrive)
     assert [(one.id, one.outcome) for one in shop.work()] == [(job.id, "done")]
 
 
@@ -172,20 +159,17 @@ def test_points_are_added_once(shop):
 
 
 @pytest.mark.slow
-def test_the_worker_runs_jobs_and_ends_one_that_hangs(shop, tmp_path):
+def test_the_worker_runs_jobs_and_ends_one_that_hangs(shop, start, tmp_path):
     shop.read("Set a timeout")
     task = PAGE.blocks("python", "Set a timeout")[0].replace("=60", "=0.1")
     hanging = "import time\nclass invoices: render = time.sleep\n"
-    (tmp_path / "shop.py").write_text(FIRST + hanging + task)
-    words = shlex.split(*PAGE.blocks("sh", "Define and enqueue"))[2:]
+    (tmp_path / "shop.py").write_text(local(FIRST, shop.app.url) + hanging + task)
+    worker = start(app=parse(*PAGE.blocks("sh", "Define and enqueue")).app)
 
-    worker = Command(tmp_path, shop.app.url, [*words, "--processes=1"], fork=True)
-    try:
-        assert shop.send.enqueue("ann", 1).result(WAIT_S) == "sent order 1 to ann"
-        shop.render_invoice.enqueue(3600)
-        until(lambda: "TaskTimeout" in worker.log)
-    finally:
-        worker.stop()
+    assert shop.send.enqueue("ann", 1).result(WAIT_S) == "sent order 1 to ann"
+    shop.render_invoice.enqueue(3600)
+    until(lambda: "TaskTimeout" in worker.log)
+    worker.stop()
 
     assert shop.ask("XPENDING", "default", "workers")[0] == 1
 
@@ -303,6 +287,8 @@ def test_only_one_cron_run_waits_behind_the_current_one(shop):
 
     assert not shop.ask(*poll)
     assert shop.ask("XLEN", "default") == 2
+    shop.sync_stock()
+    shop.warehouse.sync.assert_called_once_with()
 
 
 def test_enqueue_many(shop):

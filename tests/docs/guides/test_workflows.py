@@ -13,15 +13,12 @@ from unittest.mock import AsyncMock, Mock, call
 
 import pytest
 
-from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.client.step_format import steps_key
 from felixresp.tasks import JobFailed, current_job
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.guides import modules
-from tests.docs.guides.modules import commands, new_module, worker_options
-from tests.docs.pages import Page
+from tests.docs.support.commands import lines, parse
+from tests.docs.support.pages import Page
 from tests.support.waiting import until
-from tests.tasks import conftest as shared
 from tests.tasks.integrations.django_project import tasks as django_tasks
 
 PAGE = Page("guides/workflows.md")
@@ -30,7 +27,6 @@ CALL = "Run another task and wait for it"
 GATHER = "Run many tasks in parallel"
 SIGNAL = "Wait for a signal"
 DAY_S = 86_400
-server, client = modules.server, shared.client
 pytestmark = pytest.mark.usefixtures("client")
 
 
@@ -56,8 +52,8 @@ def printed(capsys):
 
 
 @pytest.fixture
-def flows(read, monkeypatch, printed):
-    flows = new_module("flows", monkeypatch)
+def flows(read, new_module, printed):
+    flows = new_module("flows")
     read(flows, "Workflows")
     with closing(flows.app):
         assert printed() == ["to ann: Welcome!", "to ann: Five tips"]
@@ -65,8 +61,8 @@ def flows(read, monkeypatch, printed):
 
 
 @pytest.fixture
-def orders(read, monkeypatch, printed):
-    orders = new_module("orders", monkeypatch)
+def orders(read, new_module, printed):
+    orders = new_module("orders")
     read(orders, "Undo: a saga")
     with closing(orders.app):
         shipped = ["reserved 17", "charged visa", "shipped 17"]
@@ -74,18 +70,8 @@ def orders(read, monkeypatch, printed):
         yield orders
 
 
-@pytest.fixture
-def felixresp(server):
-    def felixresp(subcommand, *words):
-        return SUBCOMMANDS[subcommand].load().run([*words, "--yes", server.url])
-
-    return felixresp
-
-
 def test_the_worker_is_started_for_the_first_file():
-    (command,) = commands(PAGE, "Workflows")
-
-    assert worker_options(command).app == "flows:app"
+    assert parse(*PAGE.blocks("sh", "Workflows")).app == "flows:app"
 
 
 def test_only_code_outside_steps_runs_again(flows, read, printed):
@@ -176,7 +162,7 @@ def test_a_review_is_approved_or_has_three_reminders(flows, read, printed):
     assert printed() == ["to boss: Please decide"] * 3
 
 
-def test_a_refunded_order_is_never_shipped(orders, printed, felixresp):
+def test_a_refunded_order_is_never_shipped(orders, printed, shell):
     orders.book_courier = Mock(side_effect=[OSError] * 3 + [None])
     orders.release = Mock(side_effect=[OSError, None])
     job = orders.place_order.enqueue(19, "visa")
@@ -184,7 +170,7 @@ def test_a_refunded_order_is_never_shipped(orders, printed, felixresp):
     assert job.result(0) == "refunded"
     assert printed() == ["reserved 19", "charged visa", "refunded payment-1"]
 
-    felixresp("dead", "redrive", "shipping", "--all")
+    shell.run("felixresp dead redrive shipping --all")
 
     assert work(orders) == []
     assert (orders.book_courier.call_count, orders.release.call_count) == (3, 2)
@@ -199,7 +185,7 @@ def test_an_error_that_is_not_caught_undoes_nothing(orders, printed):
 
 
 @pytest.mark.parametrize(("line", "resized"), [(0, 1), (1, 1), (2, 2)])
-def test_a_redrive_resumes_an_album(flows, read, felixresp, line, resized):
+def test_a_redrive_resumes_an_album(flows, read, shell, line, resized):
     read(flows, CALL, GATHER)
     job = flows.album.enqueue(["a.jpg", "b.png"])
     work(flows)
@@ -207,9 +193,9 @@ def test_a_redrive_resumes_an_album(flows, read, felixresp, line, resized):
         job.result(0)
     (code,) = PAGE.blocks("python", CALL)
     exec(code.replace('".jpg"', '(".jpg", ".png")'), vars(flows))
-    _, *words = commands(PAGE, "Resume a failed workflow")[line]
+    command = lines(*PAGE.blocks("sh", "Resume a failed workflow"))[line]
 
-    assert felixresp(*(word.replace("JOB_ID", job.id) for word in words)) == 0
+    shell.run(command.replace("JOB_ID", job.id))
 
     assert [attempt.task for attempt in work(flows)].count("flows.resize") == resized
     assert job.result(0) == ["small/a.jpg", "small/b.png"]
@@ -257,9 +243,9 @@ def test_a_retry_fetches_only_the_missing_quote(flows, read, client):
     assert (job.result(0), flows.rates.fetch.call_count) == (5, 3)
 
 
-def test_a_suspended_task_of_django_is_running(read, server, monkeypatch):
+def test_a_suspended_task_of_django_is_running(read, server, new_module, monkeypatch):
     monkeypatch.setitem(sys.modules, "django.tasks", django_tasks)  # Or the backport.
-    articles = new_module("articles", monkeypatch)
+    articles = new_module("articles")
     articles.app = app = django_tasks.default_task_backend.app
     monkeypatch.setattr(app, "tasks", app.tasks.copy())
     monkeypatch.setattr(app, "url", server.url)

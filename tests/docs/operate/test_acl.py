@@ -12,11 +12,10 @@ import pytest
 from redis import Redis, RedisCluster
 from redis.sentinel import Sentinel
 
-from felixresp.cli import main
 from felixresp.tasks import current_job
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.pasting import paste, split
-from tests.docs.rules import (
+from tests.docs.support.commands import paste, split
+from tests.docs.support.rules import (
     GUIDE,
     PASSWORD,
     RULES,
@@ -106,6 +105,13 @@ def admin(server):
 
 
 @pytest.fixture
+def tools(server, shell):
+    """A shell whose felixresp signs in as the user under test."""
+    shell.exported["FELIXRESP_URL"] = signed_in(server.url)
+    return shell
+
+
+@pytest.fixture
 def mail(admin):
     """A queue with a dead letter (returned), and the running, retrying and waiting jobs
     2-0 to 4-0 of another."""
@@ -172,7 +178,7 @@ def test_saved_users_survive_a_restart(tmp_path):
         *GUIDE.blocks("sh", "Backups"),
         save,
     )
-    paste(make_file, tmp_path, 0)
+    paste(make_file, tmp_path)
 
     with ServerProcess.start(*arguments) as server:
         paste("".join(blocks), tmp_path, server.port)
@@ -187,9 +193,8 @@ def test_saved_users_survive_a_restart(tmp_path):
 def test_a_worker_with_the_rule_twice_runs_a_workflow_in_two_queues(server, admin):
     rule = printed("task-worker").for_queues("mail", "orders")
     rule.create(admin, name=rule.user, password="task-worker-secret")
-    (code,) = GUIDE.blocks("python", "A task worker")
     names = {}
-    exec(code.replace("localhost:6379", f"{HOST}:{server.port}"), names)
+    GUIDE.run("A task worker", names, server.url)
 
     with closing(names["app"]) as app:
 
@@ -312,11 +317,12 @@ def test_a_script_runs(server, admin):
     assert denied(admin) == set()
 
 
-def test_the_keeper_makes_a_backup(server, admin, tmp_path):
+def test_the_keeper_makes_a_backup(tools, admin, tmp_path):
     rule = printed("keeper")
     rule.create(admin)
 
-    assert main(["backup", signed_in(server.url), str(tmp_path / "file")]) == 0
+    tools.run(f"felixresp backup {tmp_path}/file")
+
     assert denied(admin) == set()
     assert rule.commands <= used(admin)
 
@@ -335,7 +341,7 @@ def test_prometheus_reads_the_metrics(server, admin):
 
 @pytest.mark.parametrize("user", ["viewer", "ops"])
 @pytest.mark.slow
-def test_the_tools_show_everything(server, admin, mail, user):
+def test_the_tools_show_everything(server, admin, tools, mail, user):
     parent = suspended_parent(admin, 3)[0]
     admin.set("{busy}:result:2-0", '{"status":"SUCCESSFUL","return_value":7}')
     admin.rpush("celery", "job")
@@ -365,7 +371,7 @@ def test_the_tools_show_everything(server, admin, mail, user):
         assert {reader.get(f"/{page}").status for page in pages} == {200}
         assert "Succeeded in busy" in reader.get("/search?q=2-0").text
     for command in commands:
-        main([*command.split(), "--url", signed_in(server.url)])
+        tools.look(f"felixresp {command}")
 
     assert denied(admin) == set()
     if user == "viewer":
@@ -376,7 +382,9 @@ def test_the_tools_show_everything(server, admin, mail, user):
 
 @pytest.mark.parametrize("user", RELEASED)
 @pytest.mark.slow
-def test_the_users_of_the_last_release_keep_their_pages(server, admin, mail, user):
+def test_the_users_of_the_last_release_keep_their_pages(
+    server, admin, tools, mail, user
+):
     parent = suspended_parent(admin, 3)[0]
     admin.rpush("celery", "job")
     Rule("web", user, RELEASED[user].split()).create(admin)
@@ -397,13 +405,13 @@ def test_the_users_of_the_last_release_keep_their_pages(server, admin, mail, use
     with Reader(server.url) as reader:
         reader.sign_in("printed", PASSWORD)
         assert [page for page in pages if reader.get(f"/{page}").status != 200] == []
-    url = "--url", signed_in(server.url)
-    assert [one for one in commands if main([*one.split(), *url]) not in (0, 3)] == []
+    for command in commands:
+        tools.look(f"felixresp {command}")
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("mail")
-def test_ops_changes_jobs(server, admin):
+def test_ops_changes_jobs(server, admin, tools):
     printed("ops").create(admin)
     admin.execute_command("XCRON SET busy report @yearly FIELDS task report")
     commands = [
@@ -414,7 +422,7 @@ def test_ops_changes_jobs(server, admin):
     ]
 
     for command in commands:
-        assert main([*command.split(), "--yes", "--url", signed_in(server.url)]) == 0
+        tools.run(f"felixresp {command} --yes")
     with Reader(server.url) as reader:
         reader.sign_in("printed", PASSWORD)
         for do in "give-up&id=2-0", "discard":

@@ -12,12 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from felixresp.cli import flags
 from felixresp.config import VARIABLES
-from tests.docs.terminal import Terminal
+from tests.docs.support.commands import parse
+from tests.docs.support.shell import Shell
 from tests.support.needs import needs
 from tests.support.repository import DOCS, ROOT
-from tests.support.server_process import ServerProcess
 
 SERVICE = ROOT / "examples" / "felixresp.service"
 LOG = (DOCS / "reference/log-messages.md").read_text()
@@ -93,12 +92,9 @@ def test_systemd_takes_the_service(tmp_path: Path) -> None:
 def test_the_service_starts_with_flags_that_exist() -> None:
     unit = ConfigParser()
     unit.read(SERVICE)
-    program, *arguments = unit["Service"]["ExecStart"].split()
 
-    settings = flags.read(arguments, {})
+    settings = parse(unit["Service"]["ExecStart"])
 
-    assert Path(program).name == "felixresp"
-    assert settings
     assert Path(settings.dir).name == unit["Service"]["StateDirectory"]
 
 
@@ -120,18 +116,15 @@ def test_variables_for_containers_and_services_are_settings(file: str) -> None:
     assert named <= {*VARIABLES, "FELIX_CORE"}
 
 
-def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
+def test_what_to_watch_is_what_info_shows(shell: Shell) -> None:
     page = (DOCS / "reference/operations/metrics.md").read_text()
     rows = re.findall(r"^\| `(INFO [a-z]+)` \| `([a-z_]+)", page, re.MULTILINE)
 
-    with ServerProcess.start(tmp_path) as server:
-        terminal = Terminal(server.port)
-        shown = {
-            (section, line.partition(":")[0])
-            for section, _ in rows
-            for line in terminal.ask(section)
-        }
-        terminal.close()
+    shown = {
+        (section, line.partition(":")[0])
+        for section in dict(rows)
+        for line in shell.run(section).splitlines()
+    }
 
     assert rows
     assert set(rows) <= shown

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import shlex
 from contextlib import closing
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 import redis
 
-from felixresp.cli import flags
-from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.tasks import App
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.operate.shell import run, tool
-from tests.docs.pages import Page
+from tests.docs.support.commands import parse
+from tests.docs.support.pages import Page
+from tests.docs.support.shell import Shell
 from tests.support.certificates import Authority
 from tests.support.needs import needs
 from tests.support.server_process import HOST, SETTINGS, ServerProcess, free_port
@@ -25,12 +23,7 @@ SERVICE, MEMORY, PASSWORD, TLS, FAILOVER, COMPLETE = PAGE.blocks("ini")
 RETAIN, RETRY, WORKER, TIMEOUT, CONNECT, BACKUP, ALERT = PAGE.blocks("sh")
 
 
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with ServerProcess.start(tmp_path_factory.mktemp("data")) as running:
-        yield running
-
-
+@pytest.mark.usefixtures("client")
 def test_both_tasks_run_and_only_one_keeps_a_result(server):
     names = {"__name__": "shop", "smtp": Mock(), "reports": Mock()}
     PAGE.run(None, names, server.url)
@@ -46,32 +39,30 @@ def test_both_tasks_run_and_only_one_keeps_a_result(server):
 
 
 @pytest.mark.slow
-def test_a_finished_job_goes_and_a_dead_letter_stays_and_alerts(server):
+def test_a_finished_job_goes_and_a_dead_letter_stays_and_alerts(client, shell):
     check = ALERT.partition(">")[0]
-    run(RETAIN + RETRY + TIMEOUT, server)
-    assert tool(check, server.url)[0] == 0
-    with redis.Redis.from_url(server.url) as client:
-        done, dead, failed = (client.xadd("jobs", {"n": n}) for n in range(3))
-        client.xreadgroup("workers", "alice", {"jobs": ">"})
+    shell.run(RETAIN, RETRY, TIMEOUT, check)
+    done, dead, failed = (client.xadd("jobs", {"n": n}) for n in range(3))
+    client.xreadgroup("workers", "alice", {"jobs": ">"})
 
-        client.xack("jobs", "workers", done)
-        client.execute_command("XNACK jobs workers FATAL IDS 1", dead)
-        client.execute_command("XNACK jobs workers FAIL IDS 1", failed)
+    client.xack("jobs", "workers", done)
+    client.execute_command("XNACK jobs workers FATAL IDS 1", dead)
+    client.execute_command("XNACK jobs workers FAIL IDS 1", failed)
 
-        until(lambda: [job for job, _ in client.xrange("jobs")] == [dead, failed])
-    assert "of 20" in run(f"felixresp explain jobs {failed.decode()}", server)
-    assert tool(check, server.url)[0] == 3
+    until(lambda: [job for job, _ in client.xrange("jobs")] == [dead, failed])
+    assert "of 20" in shell.look(f"felixresp explain jobs {failed}")
+    shell.run(check, statuses=(3,))
 
 
 def test_the_command_lines_are_accepted(tmp_path):
     (tmp_path / "felixresp.conf").write_text(FAILOVER)
     command = SERVICE.splitlines()[-1].replace("/etc", str(tmp_path))
 
-    service = flags.read(command.split()[1:], {})
+    service = parse(command)
 
     assert str(service.dir) == "/var/lib/felixresp"
     assert service.store
-    assert SUBCOMMANDS["worker"].load().parser().parse_args(WORKER.split()[2:])
+    assert parse(WORKER).drain_timeout == 110
 
 
 def test_the_complete_file_has_the_settings_of_the_steps():
@@ -83,37 +74,32 @@ def test_the_complete_file_has_the_settings_of_the_steps():
 @needs("openssl")
 @pytest.mark.slow
 def test_the_complete_file_gives_a_protected_server_to_back_up(tmp_path, monkeypatch):
-    port, file, data = str(free_port()), tmp_path / "felixresp.conf", tmp_path / "data"
-
-    def local(text):
-        text = text.replace("6379", port).replace("/etc/felixresp", str(tmp_path))
-        return text.replace("queue.example", HOST)
-
+    port, file, data = free_port(), tmp_path / "felixresp.conf", tmp_path / "data"
+    shell = Shell(port)
+    shell.stand_ins["/etc/felixresp"] = str(tmp_path)
     Authority(tmp_path, "ca").issue("server")
-    file.write_text(local(COMPLETE))
+    settings = COMPLETE.replace("6379", str(port))
+    file.write_text(settings.replace("/etc/felixresp", str(tmp_path)))
     data.mkdir()
     (data / "users.acl").touch()
-    export, check = local(CONNECT).splitlines()
-    variable, url = shlex.split(export)[1].split("=", 1)
-    monkeypatch.setenv(variable, url)
-    monkeypatch.setitem(SETTINGS, *PASSWORD.strip().split("="))
+    export, check = CONNECT.splitlines()
+    shell.run(export)
+    url = shell.exported["FELIXRESP_URL"]
+    monkeypatch.chdir(tmp_path)
 
     with (
+        patch.dict(SETTINGS, [PASSWORD.strip().split("=")]),
         ServerProcess.start(data, "--bind", HOST, file=file),
         redis.Redis.from_url(url) as client,
         redis.Redis.from_url(url.replace(":SECRET@", "")) as stranger,
         closing(App(url)) as app,
-        monkeypatch.context() as patch,
     ):
-        patch.chdir(tmp_path)
         app.task(name="send", queue="jobs")(lambda: None).enqueue()
         assert client.info("memory")["maxmemory"] == 2**30
         assert client.acl_save()
         with pytest.raises(redis.AuthenticationError):
             stranger.ping()
-        for command in (check, *BACKUP.splitlines()):
-            assert tool(command, "")[0] == 0
+        shell.run(check, BACKUP)
 
-    monkeypatch.undo()
     with ServerProcess.start(tmp_path / "restored-data") as restored:
-        assert run("XLEN jobs", restored) == "(integer) 1"
+        assert Shell(restored.port).run("XLEN jobs") == "(integer) 1\n"

@@ -8,18 +8,17 @@ from __future__ import annotations
 
 import gzip
 import re
-import shlex
 from contextlib import ExitStack
 
 import pytest
 from redis import AuthenticationError, Redis
 
 from felixresp.cli import flags
-from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.config import VARIABLES
-from tests.docs.pages import Page
-from tests.docs.pasting import paste, split
-from tests.docs.rules import printed
+from tests.docs.support.commands import paste, split
+from tests.docs.support.pages import Page
+from tests.docs.support.rules import printed
+from tests.docs.support.shell import Shell
 from tests.shards.nodes import Node, shards_list
 from tests.support.needs import needs
 from tests.support.postgresql import ALONE, new_database, path_of, query, store_flags
@@ -41,18 +40,6 @@ def _in_an_empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def local(page, heading, port, language="sh"):
-    """The blocks under a heading, for the test's server."""
-    address = re.compile(r"(queue\.example|localhost):6379")
-    return [address.sub(f"{HOST}:{port}", x) for x in page.blocks(language, heading)]
-
-
-def call(command, *more):
-    """A subcommand, in this process."""
-    ((_, name, *words),) = split(command)
-    assert SUBCOMMANDS[name].load().run([*words, *more]) == 0
-
-
 def ask(server, command, **login):
     with Redis(HOST, server.port, decode_responses=True, **login) as client:
         return client.execute_command(*command.split())
@@ -68,18 +55,11 @@ def jobs_in(directory, *more):
         return ask(server, "XLEN mail")
 
 
-@pytest.mark.parametrize("page", PAGES[:4], ids=lambda page: page.path.stem)
-def test_felixresp_takes_the_commands_and_variables(page):
-    code = "".join(page.blocks("sh")).replace("\\\n", "")
-    commands = re.findall(r"(?m)^(?:until )?felixresp ([^|;\n]+)", code)
-    variables = dict(re.findall(r"(?m)^(FELIX_\w+)=(.*)", page.text))
+def test_felixresp_takes_the_variables():
+    text = "".join(page.text for page in PAGES)
+    variables = dict(re.findall(r"(?m)^(FELIX_\w+)=(.*)", text))
 
-    assert commands
-    for name, *words in map(shlex.split, commands):
-        if name in SUBCOMMANDS:
-            SUBCOMMANDS[name].load().parser().parse_args(words)
-        else:
-            assert flags.read([name, *words], {})
+    assert variables
     assert variables.keys() <= set(VARIABLES)
     assert flags.read([], variables)
 
@@ -98,7 +78,7 @@ def test_the_manifests_have_what_the_page_names():
         assert {word.split("=")[1] for word in secret[5:]} == set(needed)
 
 
-@needs_shell
+@needs("bash", "gzip", "redis-cli")
 @pytest.mark.slow
 def test_an_online_backup_restores_jobs_and_users(tmp_path):
     headings = (
@@ -109,10 +89,10 @@ def test_an_online_backup_restores_jobs_and_users(tmp_path):
     with ServerProcess.start(tmp_path / "data") as server:
         add_keeper(server)
         ask(server, "XADD mail * to ann")
-        blocks = [x for one in headings for x in local(BACKUP, one, server.port)]
+        blocks = [x for one in headings for x in BACKUP.blocks("sh", one)]
         paste("".join(blocks), tmp_path, server.port)
 
-    call(BACKUP.blocks("sh", "Restore")[0].splitlines()[0])
+    Shell().run(BACKUP.blocks("sh", "Restore")[0].splitlines()[0])
     users = f"--aclfile={tmp_path}/users.acl"
     with ServerProcess.start(tmp_path / "restored", users) as server:
         assert ask(server, "XLEN mail") == 1
@@ -120,7 +100,7 @@ def test_an_online_backup_restores_jobs_and_users(tmp_path):
 
     packed = (tmp_path / "jobs.backup.gz").read_bytes()
     (tmp_path / "unpacked").write_bytes(gzip.decompress(packed))
-    call("felixresp restore unpacked streamed")
+    Shell().run("felixresp restore unpacked streamed")
     assert jobs_in(tmp_path / "streamed") == 1
 
 
@@ -132,7 +112,7 @@ def test_an_offline_backup_goes_back_in_time(tmp_path):
         with ServerProcess.start(tmp_path / "var/lib/felixresp") as server:
             ask(server, "XADD mail * to ann")
             assert server.terminate() == 0
-        paste(re.sub("systemctl .*", "", block).replace(" /", " ./"), tmp_path, 0)
+        paste(re.sub("systemctl .*", "", block).replace(" /", " ./"), tmp_path)
 
     assert jobs_in(tmp_path / "var/lib/felixresp") == 1
     assert jobs_in(tmp_path / "backup/replaced") == 2
@@ -141,7 +121,7 @@ def test_an_offline_backup_goes_back_in_time(tmp_path):
 @needs_shell
 def test_passwords_are_set_and_changed(tmp_path):
     heading, names = "Network access and authentication", {}
-    paste(*SECURITY.blocks("sh", "Keep the password in a file"), tmp_path, 0)
+    paste(*SECURITY.blocks("sh", "Keep the password in a file"), tmp_path)
     password = (tmp_path / "password.txt").read_text()
     sign_in = f"export REDISCLI_AUTH={password}\n"
     (generate,) = SECURITY.blocks("sh", heading)
@@ -149,7 +129,7 @@ def test_passwords_are_set_and_changed(tmp_path):
 
     with ServerProcess.start(tmp_path / "data", f"--requirepass={password}") as server:
         assert len(paste(sign_in + generate, tmp_path, server.port).strip()) == 64
-        exec(*local(SECURITY, heading, server.port, "python"), names)
+        SECURITY.run(heading, names, server.url)
         with names["client"] as client:
             printed("worker").create(client, name="worker", password="OLD")
 
@@ -213,10 +193,11 @@ def test_data_moves_into_postgresql_and_through_a_dump(tmp_path, postgres, datab
     dump, restore = BACKUP.blocks("sh", "With PostgreSQL")
     dump = dump.replace(STORE, database).replace("pg_dump", path_of("pg_dump"))
 
-    call(move.replace(STORE, database), "--store-allow", *ALONE)
+    allow = " --store-allow " + " ".join(ALONE)
+    Shell().run(move.strip().replace(STORE, database) + allow)
 
     with new_database(postgres) as copy:
-        paste(dump + re.sub(r"postgresql:\S+", copy, restore), tmp_path, 0)
+        paste(dump + re.sub(r"postgresql:\S+", copy, restore), tmp_path)
         assert jobs_in(tmp_path, *store_flags(copy)) == 1
 
 
@@ -242,22 +223,22 @@ def use_shards(node):
 
 @needs_shell
 @pytest.mark.slow
-def test_one_shard_grows_serves_and_is_backed_up(tmp_path, monkeypatch):
+def test_one_shard_grows_serves_and_is_backed_up(tmp_path):
     _, count = SHARDS.blocks("sh", "Try with one shard")
-    monkeypatch.setenv("FELIXRESP_PASSWORD", "keeper-secret")
 
     with Node(tmp_path / "data", shards=1) as node:
         ask(node, "XADD earlier * to ann")
         assert paste(count, tmp_path, node.port) == "cross_slot_requests:0\n"
         assert node.stop() == 0
-        call(SHARDS.blocks("sh", "Grow")[1])
+        Shell().run(SHARDS.blocks("sh", "Grow")[1])
         node.start()
 
-        call(*local(SHARDS, "Check that all shards are up", node.port))
+        shell = Shell(node.port)
+        shell.run(*SHARDS.blocks("sh", "Check that all shards are up"))
         assert ask(node, "XLEN earlier") == 1
         use_shards(node)
         add_keeper(node)
-        for command in local(BACKUP, "Shards", node.port)[0].splitlines():
-            call(command)
+        shell.exported["FELIXRESP_PASSWORD"] = "keeper-secret"
+        shell.run(*BACKUP.blocks("sh", "Shards"))
 
     assert len(shards_list(tmp_path / "restored")["shards"]) == 2

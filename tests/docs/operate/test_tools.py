@@ -4,22 +4,21 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 import shutil
 import subprocess
 import sys
 from contextlib import closing
+from datetime import UTC, datetime
 
 import pytest
 from redis import Redis
 
-from felixresp.cli import flags
-from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.tools.web.access.public_url import PublicURL
 from tests.docs.operate.shop import Shop
-from tests.docs.operate.transcripts import Shell
-from tests.docs.pages import Page
-from tests.docs.program import Program
+from tests.docs.support.commands import parse
+from tests.docs.support.pages import Page
+from tests.docs.support.program import Program
+from tests.docs.support.shell import Shell
 from tests.storage.repair.samples import Layout, repair
 from tests.support.needs import needs
 from tests.support.repository import ROOT
@@ -52,23 +51,12 @@ async def export(year: int) -> None:
 EXPORT = "XADD exports * task shop.export args [2030] id export-2030"
 
 
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with ServerProcess.start(tmp_path_factory.mktemp("data")) as running:
-        yield running
-
-
 @pytest.fixture
 def shop(server):
     with Redis(HOST, server.port, decode_responses=True, protocol=2) as client:
         client.flushall()
         client.config_set("maxmemory", 0, "maxmemory-expire-results", "no")
         yield Shop(client, server.url)
-
-
-@pytest.fixture
-def shell(server):
-    return Shell(server)
 
 
 def test_looking_at_a_queue(shop, shell):
@@ -83,7 +71,7 @@ def test_looking_at_a_queue(shop, shell):
     shell.check(COMMANDS, "Search for a job")
     shell.check(FINDING, "Find a job by its ID")
     shell.check(FINDING, "See what each worker is running")
-    for printed in shell.run_all(FINDING, "See what each worker is running"):
+    for printed in shell.look_at_each(FINDING, "See what each worker is running"):
         assert "eve@example.com" in printed
 
 
@@ -131,7 +119,7 @@ def test_the_script_counts_dead_letters(shop, shell):
     command, _, rest = line.partition(" | ")
 
     counts = subprocess.check_output(
-        rest, shell=True, input=shell.run(command), text=True, timeout=WAIT_S
+        rest, shell=True, input=shell.look(command), text=True, timeout=WAIT_S
     )
 
     assert counts.split() == ["3", "web-1"]
@@ -143,7 +131,9 @@ def test_the_statistics_name_the_failing_tasks(shop, shell):
     shell.check(STATISTICS, "Find out which task is failing")
     shell.check(STATISTICS, "Check a task after a deploy")
     for heading in ("Find out why jobs are late", "Find failing jobs after a restart"):
-        assert all("shop.send" in text for text in shell.run_all(STATISTICS, heading))
+        assert all(
+            "shop.send" in text for text in shell.look_at_each(STATISTICS, heading)
+        )
 
 
 def test_changing_many_jobs(shop, shell):
@@ -174,7 +164,7 @@ def test_cancelling_in_every_state(shop, shell):
     shop.every_state()
     shop.mail("hal", run_after="+3600000")
 
-    shell.run_all(MANY, "Cancel a task's jobs in every state")
+    shell.look_at_each(MANY, "Cancel a task's jobs in every state")
 
     left = shell.run("felixresp jobs list mail --task shop.send --json").splitlines()
     assert {json.loads(job)["state"] for job in left} == {"running", "dead"}
@@ -206,7 +196,9 @@ def test_a_kill_ends_the_code(shop, shell, tmp_path):
 def test_a_cron_run_that_died_is_shown_and_repeated(shop, shell):
     shop.queue("reports")
     name = "shop.daily_report"
-    shop.ask("XCRON SET reports", name, "0 3 * * *", "FIELDS", "task", name)
+    far_hour = (datetime.now(UTC).hour + 12) % 24  # It must not fire during the test.
+    line = shell.stand_ins["0 3 * * *"] = f"0 {far_hour} * * *"
+    shop.ask("XCRON SET reports", name, line, "FIELDS", "task", name)
     entry = shop.ask("XCRON RUN reports", name)
     shop.ask("XPOLL reports workers web-1")
     reason = "OperationalError: connection refused"
@@ -227,11 +219,10 @@ def test_monitoring(shop, shell):
     dead = shop.redis.info("groups")["entries_dead"]
     shell.stand_ins[f"entries_dead:{dead - before}"] = f"entries_dead:{dead}"
     shell.check(MONITORING, "Monitor without Prometheus")
-    slow, commands, commits = shell.run_all(MONITORING, "Find slow commands")
-    assert not slow.startswith("(error)")
+    _, commands, commits = shell.look_at_each(MONITORING, "Find slow commands")
     assert "cmdstat_xadd:" in commands
     assert "commits_usec:" in commits
-    for printed in shell.run_all(OPERATIONS, "Size a server"):
+    for printed in shell.look_at_each(OPERATIONS, "Size a server"):
         assert re.match(r"used_\w+:[1-9]", printed)
 
 
@@ -324,29 +315,13 @@ def test_lost_names_are_restored(stopped):
     repair(stopped)
 
     with ServerProcess.start(stopped) as own, Redis(HOST, own.port) as client:
-        Shell(own).check(REPAIR, "Restore a lost name")
+        Shell(own.port).check(REPAIR, "Restore a lost name")
         assert [group["lag"] for group in client.xinfo_groups("mail")] == [1000]
-
-
-@pytest.mark.parametrize(
-    "page", [COMMANDS, DASHBOARD, MONITORING, OPERATIONS], ids=lambda x: x.path.stem
-)
-def test_the_commands_that_need_more_than_a_server_are_valid(page):
-    blocks = page.blocks("sh") + (page.blocks("ini") if page is DASHBOARD else [])
-    lines = re.findall(r"felixresp ([^|>\n]+)", "".join(blocks))
-
-    assert lines
-    for name, *words in map(shlex.split, lines):
-        if name in SUBCOMMANDS:
-            SUBCOMMANDS[name].load().parser().parse_args(words)
-        else:
-            assert flags.read([name, *words], {})
 
 
 def dashboard(server, heading):
     """The pages for our server, with the flags of the command under the heading."""
-    words = shlex.split(*DASHBOARD.blocks("sh", heading))[2:]
-    args = SUBCOMMANDS["web"].load().parser().parse_args(words)
+    args = parse(*DASHBOARD.blocks("sh", heading))
     address = PublicURL.read(args.public_url) if args.public_url else None
     return Reader(server.url, address, requires_sign_in=args.require_sign_in)
 

@@ -8,14 +8,13 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from felixresp.cli import flags
 from felixresp.tasks import App
-from tests.docs.operate.shell import run, tool
-from tests.docs.pages import Page
-from tests.docs.terminal import Terminal
+from tests.docs.support.commands import parse
+from tests.docs.support.pages import Page
+from tests.docs.support.shell import Shell
+from tests.docs.support.terminal import Terminal
 from tests.support.server_process import HOST, DidNotStart, ServerProcess
 from tests.support.waiting import WAIT_S, until
-from tests.tasks.worker.conftest import Command
 
 PAGE = Page("operate/troubleshooting.md")
 _ONE_JOB = "XADD mail 1-0 to ann\nXGROUP CREATE mail workers 0"
@@ -39,26 +38,21 @@ def send(how: str):
 """
 
 
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory):
-    with ServerProcess.start(tmp_path_factory.mktemp("data")) as running:
-        yield running
+@pytest.fixture
+def shell(shell):
+    shell.run("FLUSHALL", _ONE_JOB)
+    return shell
 
 
 @pytest.fixture
-def server(shared):
-    run(f"FLUSHALL\n{_ONE_JOB}", shared)
-    return shared
-
-
-@pytest.fixture
-def alice(server):
+def alice(server, shell):  # noqa: ARG001
     with closing(Terminal(server.port)) as terminal:
         yield terminal
 
 
 def _general(text):
-    return re.sub(r"\d+", "N", " ".join(text.split()))
+    """A time has its date only after midnight."""
+    return re.sub(r"(\d{4}-\d\d-\d\d )?\d+(\.\d+)?", "N", " ".join(text.split()))
 
 
 def assert_shown(heading, said):
@@ -67,49 +61,50 @@ def assert_shown(heading, said):
         assert _general(part) in _general(said), said
 
 
-def check(heading, server):
-    assert_shown(heading, run("".join(PAGE.blocks("sh", heading)), server))
+def check(heading, shell):
+    assert_shown(heading, shell.look(*PAGE.blocks("sh", heading)))
 
 
-def assert_outcome(outcome, server):
+def assert_outcome(outcome, shell):
     assert f"| {outcome} |" in PAGE.text
-    assert outcome in run(*PAGE.blocks("sh", "A job ran twice"), server)
+    assert outcome in shell.look(*PAGE.blocks("sh", "A job ran twice"))
 
 
-def test_a_paused_queue(server):
-    run("XDEL mail 1-0\nXADD mail * to bob\nXGROUP PAUSE mail workers", server)
+def test_a_paused_queue(shell):
+    shell.run("XDEL mail 1-0\nXADD mail * to bob\nXGROUP PAUSE mail workers")
 
-    check("A job does not run", server)
+    check("A job does not run", shell)
 
 
 @pytest.mark.slow
-def test_a_slow_job_leaves_a_finding_but_no_history(server, alice):
+def test_a_slow_job_leaves_a_finding_but_no_history(server, shell, alice):
     alice.ask("XGROUP CONFIG SET mail workers visibility-timeout-ms 50")
     alice.ask(_POLL.format("alice"))
-    run("XPOLL mail workers bob BLOCK 30000 VISIBILITY 600000", server)
-    check("A job ran twice", server)
+    shell.run("XPOLL mail workers bob BLOCK 30000 VISIBILITY 600000")
+    check("A job ran twice", shell)
 
-    run("XACK mail workers 1-0", server)
+    shell.run("XACK mail workers 1-0")
     alice.ask("XACK mail workers 1-0")
 
-    check("Find the cause for a Streams worker", server)
-    assert "history is not kept" in run("felixresp explain mail 1-0", server)
+    check("Find the cause for a Streams worker", shell)
+    assert "history is not kept" in shell.look("felixresp explain mail 1-0")
     alice.ask("XGROUP SETID mail workers 0")
-    lapsed, rewound = re.findall("The server logs `(.+?)`", PAGE.text)
-    until(lambda: all(text in "".join(server.lines) for text in (lapsed, rewound)))
+    messages = "claims lapsed while their workers were connected", "rewound"
+    assert all(f"`{text}`" in PAGE.text for text in messages)
+    until(lambda: all(text in "".join(server.lines) for text in messages))
 
 
-def test_a_worker_that_disconnects(server):
+def test_a_worker_that_disconnects(shell):
     def count(name):
-        return int(re.search(rf"{name}:(\d+)", run("INFO groups", server))[1])
+        return int(re.search(rf"{name}:(\d+)", shell.run("INFO groups"))[1])
 
     lapsed, connected = count("claims_lapsed"), count("lapsed_while_connected")
-    run("XGROUP CONFIG SET mail workers disconnect-grace-ms 1", server)
-    run(_POLL.format("alice"), server)
+    shell.run("XGROUP CONFIG SET mail workers disconnect-grace-ms 1")
+    shell.run(_POLL.format("alice"))
 
     until(lambda: count("claims_lapsed") == lapsed + 1)
 
-    assert_outcome("Worker disconnected", server)
+    assert_outcome("Worker disconnected", shell)
     assert count("lapsed_while_connected") == connected
 
 
@@ -120,33 +115,30 @@ def test_a_worker_that_disconnects(server):
         ("XNACK mail workers FAIL IDS 1 1-0", "Failed"),
     ],
 )
-def test_a_claim_that_a_client_ends(server, alice, command, outcome):
+def test_a_claim_that_a_client_ends(shell, alice, command, outcome):
     alice.ask(_POLL.format("alice"))
     alice.ask(command)
 
-    assert_outcome(outcome, server)
+    assert_outcome(outcome, shell)
 
 
 @pytest.mark.slow
 def test_a_killed_server(tmp_path):
     with ServerProcess.start(tmp_path) as killed:
-        run(f"{_ONE_JOB}\n{_POLL.format('alice')}\nSET commit 1", killed)
+        Shell(killed.port).run(_ONE_JOB, _POLL.format("alice"), "SET commit 1")
 
     with ServerProcess.start(tmp_path) as server:
-        assert_outcome("Server killed", server)
+        assert_outcome("Server killed", Shell(server.port))
 
 
 @pytest.mark.slow
-def test_the_log_of_a_task_worker(tmp_path):
+def test_the_log_of_a_task_worker(tmp_path, start):
     (tmp_path / "shop.py").write_text(_SHOP)
     with ExitStack() as stack:
         server = stack.enter_context(ServerProcess.start(tmp_path / "data"))
         app = stack.enter_context(closing(App(server.url)))
         send = app.task(name="shop.send")(lambda _how: None)
-        words = ["shop:app", "--drain-timeout=0.1"]
-        worker = Command(tmp_path, server.url, words, fork=True)
-        stack.callback(worker.process.wait)
-        stack.callback(worker.process.kill)
+        worker = start("--drain-timeout=0.1", app="shop:app", url=server.url)
 
         for job in [send.enqueue("crash"), send.enqueue("crash")]:
             job.result(WAIT_S)
@@ -162,18 +154,18 @@ def test_the_log_of_a_task_worker(tmp_path):
     assert_shown("Find the cause for a task", log)
 
 
-def test_a_trimmed_job_is_missing(server):
+def test_a_trimmed_job_is_missing(shell):
     search = PAGE.blocks("sh", "A job is missing")[0]
-    run("XADD mail 2-0 task send id order-17 to ann@example.com", server)
-    assert all("2-0" in run(command, server) for command in search.splitlines())
+    shell.run("XADD mail 2-0 task send id order-17 to ann@example.com")
+    assert all("2-0" in shell.run(command) for command in search.splitlines())
 
-    run("XTRIM mail MAXLEN 0", server)
+    shell.run("XTRIM mail MAXLEN 0")
 
-    check("A job is missing", server)
+    assert_shown("A job is missing", shell.run(search, statuses=(0, 1)))
 
 
-def test_the_sizes(server):
-    check("Memory or disk grows", server)
+def test_the_sizes(shell):
+    check("Memory or disk grows", shell)
 
 
 def test_refused_jobs(alice):
@@ -186,24 +178,23 @@ def test_refused_jobs(alice):
     assert_shown("Enqueue fails", "\n".join(said))
 
 
-def test_a_port_where_nothing_listens(capsys):
+def test_a_port_where_nothing_listens():
     (ping,) = PAGE.blocks("sh", "A client cannot connect")
     with socket.socket() as bound:
         bound.bind((HOST, 0))
-        address = f"{HOST}:{bound.getsockname()[1]}"
-        _, said = tool(ping.replace("queue.example:6379", address), "")
+        said = Shell(bound.getsockname()[1]).run(ping, statuses=(1,))
 
-    assert_shown("A client cannot connect", said + capsys.readouterr().err)
+    assert_shown("A client cannot connect", said)
 
 
-def test_the_times(server, capsys):
+def test_the_times(shell, capsys):
     heading = "Jobs or commands are slow"
     *commands, version = "".join(PAGE.blocks("sh", heading)).splitlines()
-    run(f"XADD mail 2-0 task send\n{_POLL.format('a')}\nXACK mail workers 2-0", server)
+    shell.run(f"XADD mail 2-0 task send\n{_POLL.format('a')}\nXACK mail workers 2-0")
 
-    assert_shown(heading, run("\n".join(commands), server))
+    assert_shown(heading, shell.look(*commands))
     with pytest.raises(SystemExit):
-        flags.read(version.split()[1:], {})
+        parse(version)
     assert re.search("plain Python|compiled core", capsys.readouterr().out)
 
 

@@ -15,7 +15,7 @@ from redis.crc import key_slot
 
 from felixresp.tasks import App, JobCancelled, JobStatus, QueueFull, connection
 from felixresp.worker import partition_keys
-from tests.docs.rules import printed
+from tests.docs.support.rules import printed
 from tests.support.replies import as_dict
 from tests.support.waiting import until
 

@@ -16,7 +16,7 @@ from felixresp.tasks import App, connection, current_job
 from felixresp.tasks.deploy import probes, search
 from felixresp.tasks.message import new_job_id
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.rules import printed, signed_in
+from tests.docs.support.rules import printed, signed_in
 from tests.shards.nodes import Node
 from tests.support.waiting import WAIT_S
 

@@ -27,7 +27,7 @@ from felixresp.tasks import (
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.sentry import instrument
-from tests.docs.rules import Rule, signed_in
+from tests.docs.support.rules import Rule, signed_in
 from tests.support.waiting import until
 from tests.tasks.runs import settle
 

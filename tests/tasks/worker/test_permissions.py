@@ -11,7 +11,7 @@ import redis
 
 from felixresp.tasks import JobCancelled, JobFailed
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.rules import Rule, allowed, denied, printed, signed_in
+from tests.docs.support.rules import Rule, allowed, denied, printed, signed_in
 from tests.support.repository import ROOT
 from tests.support.waiting import WAIT_S
 from tests.tasks.integrations import django_project

@@ -8,7 +8,7 @@ import pytest
 from felixresp.client import round_trips
 from felixresp.tools.queries import steps
 from felixresp.tools.queries.bulk import scan_page
-from tests.docs.rules import printed
+from tests.docs.support.rules import printed
 from tests.tools.jobs.joins import JOB_ID, KEY, OUTCOMES, STEP, WAITS, suspended_parent
 
 

@@ -17,7 +17,7 @@ from felixresp.tasks import App, ChildFailed, current_job
 from felixresp.tasks.testing import InlineWorker
 from felixresp.tools.queries.queues import letter_change
 from felixresp.tools.queries.queues.restart import Restart
-from tests.docs.rules import printed
+from tests.docs.support.rules import printed
 from tests.tools.jobs.test_steps import page_of, sign_in_as
 
 ASK = "/ask?do=redrive&key=pay&group=workers&which=match"

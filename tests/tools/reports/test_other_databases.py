@@ -6,7 +6,7 @@ import socket
 import pytest
 from redis import Redis
 
-from tests.docs.rules import printed
+from tests.docs.support.rules import printed
 from tests.support.server_process import HOST
 from tests.support.waiting import until
 

@@ -10,7 +10,7 @@ from redis import Redis
 from felixresp.clock import SystemClock
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.rate_limit import TRIES
-from tests.docs.rules import printed
+from tests.docs.support.rules import printed
 from tests.support.server_process import ServerProcess
 from tests.tools.web.jobs import bury, is_connected
 from tests.tools.web.reader import Reader

@@ -8,8 +8,8 @@ import sys
 import threading
 from pathlib import Path
 
-from tests.docs.terminal import REPLY_S
-from tests.support.server_process import environment
+from tests.docs.support.commands import variables
+from tests.docs.support.terminal import REPLY_S
 
 
 class Program:
@@ -22,7 +22,7 @@ class Program:
             cwd=directory,
             stdout=subprocess.PIPE,
             stderr=self._log,
-            env=environment(),
+            env=variables(),
             text=True,
         )
         self._lines: queue.SimpleQueue[str] = queue.SimpleQueue()

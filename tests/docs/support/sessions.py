@@ -25,7 +25,6 @@ to run: a receipt that was printed stands for the one of this run from then on.
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 import subprocess
@@ -38,13 +37,13 @@ from pathlib import Path
 
 import redis
 
-from tests.docs.program import Program
-from tests.docs.terminal import REPLY_S, Terminal
-from tests.support.repository import DOCS, ROOT
-from tests.support.server_process import HOST, ServerProcess, environment
+from tests.docs.support.commands import paste, variables
+from tests.docs.support.pages import local, url_of
+from tests.docs.support.program import Program
+from tests.docs.support.terminal import REPLY_S, Terminal
+from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import until
 
-DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
 _FILE = re.compile(r"# (\w+\.py)")
 _PROMPT = re.compile(r"(\$|[a-z]+>) (.+)")
 _VARIES = re.compile(
@@ -59,7 +58,7 @@ _VARIES = re.compile(
     r"|(?P<worker>\S+-[0-9a-f]{8}\b)"
 )
 _ANY = {
-    "clock": r"\d\d:\d\d:\d\d",
+    "clock": r"(?:[\d-]{10} )?\d\d:\d\d:\d\d",  # With a date after midnight.
     "age": r"\d+ (?:s|min)",
     "due": r"[^.]+",
     "rate": r"  +0\.\d\d?",
@@ -150,14 +149,16 @@ class Stage:
                 self._close_terminals()
             case ["python", *args]:
                 client = f"Redis(port={self._port})"
-                return self._python([arg.replace("Redis()", client) for arg in args])
+                args = [arg.replace("Redis()", client) for arg in args]
+                return self._python([local(arg, url_of(self._port)) for arg in args])
             case ["pytest", *args]:
                 return self._python(["-m", "pytest", *args])
             case ["redis-cli", "-3", *words]:
                 with closing(Terminal(self._port)) as terminal:
                     return terminal.ask(shlex.join(words))
             case _:
-                subprocess.run(command, shell=True, cwd=self._directory, check=True)
+                port = self._server.port if self._server else 0
+                paste(command, self._directory, port, "sh")
         return []
 
     def _start_worker(self, arguments: list[str], log: str) -> None:
@@ -169,31 +170,22 @@ class Stage:
         """The lines that it prints."""
         called = subprocess.run(
             [sys.executable, "-m", "felixresp", *words],
-            env={
-                **os.environ,
-                "PYTHONPATH": f"{ROOT}:{os.getenv('PYTHONPATH', ROOT)}",
-                "FELIXRESP_URL": "",
-                "FELIX_BIND": HOST,  # The manual's commands are for the local server.
-                "FELIX_PORT": str(self._port),
-            },
+            env=variables(self._port),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             text=True,
+            timeout=REPLY_S,
             check=False,
         )
         return called.stdout.splitlines()
 
     def _python(self, args: list[str]) -> list[str]:
-        """The lines that it prints. pytest gets our fixtures even if not installed."""
+        """The lines that it prints."""
         self._write_files()
-        plugins = {
-            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-            "PYTEST_PLUGINS": "felixresp.pytest_plugin",
-        }
         return subprocess.check_output(
             [sys.executable, *args],
             cwd=self._directory,
-            env=environment() | plugins,
+            env=variables(),
             text=True,
             timeout=REPLY_S,
         ).splitlines()
@@ -202,7 +194,7 @@ class Stage:
         for name, text in self._files.items():
             path = self._directory / name
             if not path.exists():
-                path.write_text(text.replace("localhost:6379", f"{HOST}:{self._port}"))
+                path.write_text(local(text, url_of(self._port)))
 
     def _is_idle(self) -> bool:
         """Whether every job is acknowledged or a dead letter."""

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 from redis import Redis
 
-from tests.docs.pages import Page
-from tests.docs.pasting import split
+from tests.docs.support.commands import split
+from tests.docs.support.pages import Page
 from tests.support.repository import DOCS, ROOT
 
 GUIDE = Page("operate/acl.md")
@@ -113,6 +113,5 @@ def allowed(admin: Redis, key: str, group: str = "workers") -> set[str]:
             pipe.execute_command("ACL", "DRYRUN", "printed", *words)
         replies = pipe.execute()
     names = {row[0] for row, reply in zip(rows, replies, strict=True) if reply == "OK"}
-    return (
-        names - CONNECTING - {"auth", "hello", "quit", "reset"}
-    )  # Nobody lacks these.
+    everybody = {"auth", "hello", "quit", "reset"}
+    return names - CONNECTING - everybody

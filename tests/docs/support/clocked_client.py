@@ -9,9 +9,7 @@ import redis
 from felixresp.commands.context import Block
 from tests.commands.clock import ClockedDriver
 from tests.commands.decode import NIL
-from tests.docs.pages import Page
-
-NO_SERVER = "unix:///nonexistent"  # For a page's client that a ClockedClient replaces.
+from tests.docs.support.pages import Page
 
 
 class ClockedClient(redis.Redis):
