@@ -23,7 +23,11 @@ from felixresp.engine.groups.claims import (
     still_claimed_from,
 )
 from felixresp.engine.groups.consumers.handouts import HandOut, is_armed
-from felixresp.engine.groups.consumers.liveness import end_departed, renewable_until
+from felixresp.engine.groups.consumers.liveness import (
+    end_departed,
+    is_present,
+    renewable_until,
+)
 from felixresp.engine.groups.consumers.prefetch import (
     deadline_of,
     restart_timeouts,
@@ -247,7 +251,7 @@ def _left_ms(group: Group, handout: HandOut, now_ms: int) -> int:
 
 
 def _is_followed(group: Group, handout: HandOut, now_ms: int) -> bool:
-    """Whether the claim is renewed because its member is connected.
+    """Whether the claim is renewed because its member is connected or may reconnect.
 
     Not if it began in the future: the clock was ahead then, and the claim could be
     renewed indefinitely.
@@ -255,7 +259,7 @@ def _is_followed(group: Group, handout: HandOut, now_ms: int) -> bool:
     member = handout.member
     return (
         member is not None
-        and bool(member.connections)
+        and is_present(group, member, now_ms)
         and handout.began_ms <= now_ms < renewable_until(group, handout)
     )
 

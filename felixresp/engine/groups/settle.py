@@ -250,7 +250,7 @@ def extend(group: Group, id_: EntryID, ms: int, now_ms: int) -> int:
     """
     granted = min(ms, group.visibility_max_ms)
     for handout in extend_to(group, (id_,), now_ms, now_ms + granted):
-        handout.chosen = True
+        handout.chosen, handout.reread = True, False
     return granted
 
 

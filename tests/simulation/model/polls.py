@@ -53,9 +53,12 @@ def _leave(group: Group, member: Member, now_ms: int) -> None:
     for id_ in group.held(member):
         item = group.pending[id_]
         if grace_ms >= 0:
-            if follows or now_ms + grace_ms < item.deadline_ms:
+            latest_ms = max(item.deadline_ms, group.goes_on_until(item))
+            if follows or now_ms + grace_ms < latest_ms:
                 item.returns_ms = item.deadline_ms
                 item.deadline_ms = now_ms + grace_ms
+            else:
+                item.deadline_ms = latest_ms
         elif follows:
             item.deadline_ms = now_ms + group.visibility_ms
     learns = group.setting("learn-visibility") == "yes"

@@ -247,7 +247,8 @@ class Group:
     def _lapse(self, id_: int, now_ms: int) -> None:
         item = self.pending[id_]
         latest_ms = self.goes_on_until(item)
-        if self.is_connected(item) and now_ms < latest_ms:
+        is_present = self.is_connected(item) or item.member in self.departures
+        if is_present and now_ms < latest_ms:
             item.deadline_ms = min(now_ms + self.visibility_ms, latest_ms)
         elif id_ not in self.entries:
             self.skip(id_)

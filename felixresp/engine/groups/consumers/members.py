@@ -17,7 +17,7 @@ from felixresp.engine.changes import (
 from felixresp.engine.groups.claims import extend_all, still_claimed
 from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Consumer, Member
 from felixresp.engine.groups.consumers.learning import forget
-from felixresp.engine.groups.consumers.liveness import depart
+from felixresp.engine.groups.consumers.liveness import depart, renewable_until
 from felixresp.engine.groups.consumers.prefetch import update_deadlines
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
@@ -204,15 +204,17 @@ def _leave(
 ) -> None:
     """End a disconnected member's claims at ``deadline_ms``.
 
-    With ``later``, this also postpones earlier deadlines, which were provisional while
-    the claims followed the connection. With ``as_failure``, the claims expire like any
-    other, subject to max-attempts and lapse-backoff.
+    An earlier deadline is postponed as far as the claim would have been renewed, or
+    with ``later`` in any case. With ``as_failure``, the claims expire like any other,
+    subject to max-attempts and lapse-backoff.
     """
     update_deadlines(group, [member.consumer])
     for handout in member.handouts():
-        if not later and handout.deadline_ms <= deadline_ms:
-            continue
-        if as_failure:
+        latest_ms = max(handout.deadline_ms, renewable_until(group, handout))
+        if not later and latest_ms <= deadline_ms:
+            if handout.deadline_ms < latest_ms:
+                extend_all(group, handout, latest_ms)
+        elif as_failure:
             extend_all(group, handout, deadline_ms)
         elif still_claimed(group, handout):
             handout.end_early(deadline_ms)
