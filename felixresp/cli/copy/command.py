@@ -150,6 +150,8 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
         print(f"other databases of {source.name}, not copied: {', '.join(others)}")
     for line in report.omitted():
         print(f"partly copied {line}")
+    for line in report.warnings():
+        print(f"warning: {line}")
     for line in report.left():
         print(f"skipped {line}", file=sys.stderr)
     return 0 if report.is_whole else 1

@@ -12,6 +12,7 @@ from typing import Any
 
 from felixresp.cli.copy.stream_info import GroupFacts
 from felixresp.cli.output.progress import Report
+from felixresp.config import SETTINGS
 from felixresp.engine.ids import MAX_ID, format_id
 from felixresp.tools.queries.connection import Arg, Request, checked
 from felixresp.tools.queries.endpoint import Endpoint, pairs
@@ -28,6 +29,12 @@ _NOT_CLAIMED = (
     "some of its pending entries could not be claimed: if the group is paused, resume"
     " it there, then copy again"
 )
+_MAY_RUN_TWICE = (
+    "jobs that are running during the switch are redelivered after the target's"
+    " visibility timeout of {} ms. If a job can take longer, run XGROUP CONFIG SET"
+    " <key> <group> visibility-timeout-ms <ms> on the target, then copy again"
+)
+_DEFAULT_TIMEOUT_MS = SETTINGS["group-visibility-timeout-ms"].default
 
 _Row = tuple[bytes, bytes, int, int]  # XPENDING: ID, consumer, idle ms, deliveries.
 
@@ -63,7 +70,9 @@ class GroupCopy:
         is_paused = old.is_paused if restored else new is not None and new.is_paused
         if both_felixresp and is_paused:  # A paused group refuses XCLAIM.
             self._target.ask("XGROUP", "RESUME", key, name)
-        self._copy_pending(key, name, last, restored=restored)
+        idle_ms = self._copy_pending(key, name, last, restored=restored)
+        if idle_ms >= 0 and self._target.is_felixresp and not both_felixresp:
+            self._check_timeout(key, name, idle_ms)
         if not restored:
             self._copy_letters(key, name, old)
         if both_felixresp and old.is_paused:
@@ -90,8 +99,9 @@ class GroupCopy:
 
     def _copy_pending(
         self, key: bytes, name: bytes, last: bytes, *, restored: bool
-    ) -> None:
-        start = b"-"
+    ) -> int:
+        """Return the longest idle time of a claim; -1 if there is no claim."""
+        start, idle_ms = b"-", -1
         while True:
             rows = self._source.ask("XPENDING", key, name, start, last, _PAGE)
             is_last = len(rows) < _PAGE or rows[-1][0] == last
@@ -101,9 +111,21 @@ class GroupCopy:
                     key, name, (start, end), {row[0] for row in rows}
                 )
             self._claim(key, name, rows, restored=restored)
+            idle_ms = max([idle_ms, *(row[2] for row in rows)])
             if is_last:
-                return
+                return idle_ms
             start = b"(" + end
+
+    def _check_timeout(self, key: bytes, name: bytes, idle_ms: int) -> None:
+        """Claims from Redis never expired, and the new group has learned no timeout.
+        Warn if it has the default, or a timeout that a claim has already outlasted."""
+        (reply,) = self._target.ask_all([("XGROUP", "CONFIG", "GET", key, name)])
+        settings = pairs(reply) if isinstance(reply, list) else {}  # May be refused.
+        if settings.get(b"mode") != b"lease":
+            return
+        timeout_ms = int(settings[b"visibility-timeout-ms"])
+        if timeout_ms == _DEFAULT_TIMEOUT_MS or timeout_ms <= idle_ms:
+            self._report.warn(key + b" " + name, _MAY_RUN_TWICE.format(timeout_ms))
 
     def _acknowledge_stale(
         self,

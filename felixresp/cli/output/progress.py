@@ -20,6 +20,7 @@ class Report:
         self._skipped: dict[str, list[bytes]] = {}
         self._skipped_counts: Counter[str] = Counter()
         self._omitted: dict[str, list[bytes]] = {}
+        self._warnings: dict[str, list[bytes]] = {}
         self._is_terminal = sys.stderr.isatty()
         self._interval_s = _TERMINAL_S if self._is_terminal else _LINE_S
         self._next_s = seconds() + self._interval_s
@@ -59,16 +60,17 @@ class Report:
 
     def omit(self, key: bytes, what: str) -> None:
         """Record that a key was copied without a part that cannot be copied."""
-        names = self._omitted.setdefault(what, [])
-        if len(names) <= _SHOWN_MAX:
-            names.append(key)
+        _add_name(self._omitted, what, key)
 
     def omitted(self) -> Iterator[str]:
-        for what, names in self._omitted.items():
-            listed = ", ".join(escaped(name).decode() for name in names[:_SHOWN_MAX])
-            if len(names) > _SHOWN_MAX:
-                listed += " and more"
-            yield f"{listed}: {what}"
+        return _lines(self._omitted)
+
+    def warn(self, name: bytes, what: str) -> None:
+        """Record a risk to something that was copied in full."""
+        _add_name(self._warnings, what, name)
+
+    def warnings(self) -> Iterator[str]:
+        return _lines(self._warnings)
 
     @property
     def skipped_count(self) -> int:
@@ -86,3 +88,17 @@ class Report:
             more = self._skipped_counts[why] - len(names)
             if more:
                 yield f"and {more} more: {why}"
+
+
+def _add_name(by_text: dict[str, list[bytes]], text: str, name: bytes) -> None:
+    names = by_text.setdefault(text, [])
+    if len(names) <= _SHOWN_MAX:
+        names.append(name)
+
+
+def _lines(by_text: dict[str, list[bytes]]) -> Iterator[str]:
+    for text, names in by_text.items():
+        listed = ", ".join(escaped(name).decode() for name in names[:_SHOWN_MAX])
+        if len(names) > _SHOWN_MAX:
+            listed += " and more"
+        yield f"{listed}: {text}"

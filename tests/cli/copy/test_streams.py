@@ -362,3 +362,40 @@ def test_hyperloglogs_go_from_redis_and_back(start: Start, tmp_path: Path) -> No
         assert back.status == 0, back.left  # Although PFCOUNT wrote in the target.
         for key in "sparse", "dense":
             assert len({Raw(one)("PFCOUNT", key) for one in (first, ours, last)}) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("settings", "idle_ms", "is_warned"),
+    [
+        ("visibility-timeout-ms 30000", 0, True),
+        ("visibility-timeout-ms 600000", 0, False),
+        ("visibility-timeout-ms 600000", 600_000, True),
+        ("visibility-timeout-ms 30000 mode redis", 600_000, False),
+    ],
+)
+def test_it_warns_of_running_jobs_that_may_be_redelivered(
+    pair: Pair, tmp_path: Path, settings: str, idle_ms: int, *, is_warned: bool
+) -> None:
+    source, target = pair(OLD, FELIXRESP)
+    old, new, copy = Raw(source), Raw(target), Copier(tmp_path, source, target)
+    configure = partial(new, "XGROUP", "CONFIG", "SET", "jobs", "workers")
+    old("XGROUP", "CREATE", "jobs", "workers", 0, "MKSTREAM")
+    copy()
+    configure(*settings.split())
+    add(old, "jobs", "1-0")
+    copy()
+    assert "warning" not in copy.output  # No job is running.
+    old("XREADGROUP", "GROUP", "workers", "alice", "STREAMS", "jobs", ">")
+    old("XCLAIM", "jobs", "workers", "alice", 0, "1-0", "IDLE", idle_ms, "JUSTID")
+
+    copy()
+
+    assert (copy.status, "warning: jobs workers: " in copy.output) == (0, is_warned)
+    if is_warned:  # Follow its advice.
+        configure("visibility-timeout-ms", 7_200_000)
+        now_ms = int(new("TIME")[0]) * 1000
+        copy()
+        assert "warning" not in copy.output
+        claim = as_dict(new("XEXPLAIN", "jobs", "workers", "1-0"))
+        assert claim[b"until"] >= now_ms + 7_000_000
