@@ -6,7 +6,7 @@ import pytest
 
 from felixresp.client.round_trips import fields_of
 from felixresp.tasks import current_job
-from felixresp.tasks.steps import join
+from felixresp.tasks.steps import children, join
 from felixresp.tasks.steps.memory import Memory
 
 
@@ -70,3 +70,39 @@ def test_results_are_never_stored_twice(app, worker, client, monkeypatch):
     worker.run_until_empty()
 
     assert (max(copies), job.result(0)) == (5, [f"large {n}" for n in range(5)])
+
+
+@pytest.fixture
+def nested(app, monkeypatch):
+    """Return a task whose jobs have children, in each of these queues in turn."""
+
+    @app.task
+    def nested(queues: list[str], count: int = 1) -> None:
+        if queues:
+            child = nested.using(queue=queues[0]).prepare(queues[1:])
+            current_job().gather("down", [child] * count)
+
+    app.configure_queue("default", max_backlog=2)
+    app.configure_queue("other")
+    monkeypatch.setattr(children, "_quiet_until", {})
+    return nested
+
+
+@pytest.mark.parametrize("path", [["default"], ["other", "default"]])
+def test_parents_that_fill_the_queue_say_so(nested, worker, caplog, monkeypatch, path):
+    if "other" in path:
+        monkeypatch.setattr(children, "_STALLED_S", 0)
+    nested.enqueue(path)
+    nested.enqueue(path)
+    with pytest.raises(RuntimeError, match="jobs are left"):
+        worker.run_until_empty(limit=10)
+
+    assert caplog.text.count("cannot enqueue a child in step 'down': default is") == 1
+    assert "raise the limit" in caplog.text
+
+
+def test_a_fan_out_that_gets_on_is_no_stall(nested, worker, caplog):
+    job = nested.enqueue(["default"], 5)
+    worker.run_until_empty()
+
+    assert (job.result(0), "max_backlog" in caplog.text) == (None, False)

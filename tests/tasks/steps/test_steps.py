@@ -383,10 +383,12 @@ async def _nothing() -> None: ...
         (lambda job: job.wait_for("a", type(job), timeout=1), "the signal 'a'"),
     ],
 )
-def test_misuse_is_not_retried(app, worker, misuse, message):
+@pytest.mark.parametrize("caught", [(), (StepError,)], ids=["raised", "caught"])
+def test_misuse_is_not_retried(app, worker, misuse, message, caught):
     @app.task
     def flow() -> None:
-        misuse(current_job())
+        with suppress(*caught):
+            misuse(current_job())
 
     flow.enqueue()
     (attempt,) = worker.run_until_empty()

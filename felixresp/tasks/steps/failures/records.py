@@ -28,6 +28,11 @@ _DEPTH_MAX = 10
 _COLLECTIONS = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 
 
+class UnknownAttribute(StepError, AttributeError):
+    """The exception may never have had this attribute. So ``getattr`` with a default
+    must work: Sentry asks every exception for a ``message``."""
+
+
 class _Scalar(NamedTuple):
     kind: type
     write: Callable[[Any], Any]
@@ -253,6 +258,10 @@ def _stand_in(
             " not be stored: read it within the step, and raise an exception with"
             " plain values"
         )
+        if attribute not in lost:
+            raise UnknownAttribute(msg)
+        if job:
+            job._steps.refuse(msg)
         raise StepError(msg)
 
     def unknown(error: Exception, attribute: str) -> object:
