@@ -220,7 +220,9 @@ def test_an_entry_that_is_gone_can_only_be_discarded(queue: Queue, call: Calls) 
 
     assert preview[0] == "1 dead letter"
     assert preview[-1] == "1 more can only be discarded: deleted from the stream."
-    assert call.lines(*words, "--yes") == ["1 redriven."]
+    redriven = call(*words, "--yes")
+    assert redriven.stdout == "1 redriven.\n"
+    assert preview[-1] in redriven.stderr
     assert queue.dead() == [gone]
     done = call.json("dead", "discard", "mail", "senders", "--all", "--yes")
     assert (done["found"], done["done"]) == (1, 1)
