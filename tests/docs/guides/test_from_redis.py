@@ -78,6 +78,15 @@ def test_without_the_loop_retries_are_quick_and_have_a_reason(clock, worker):
     assert dead_letters(worker["r"])[0]["reason"] == "OSError('no disk')"
 
 
+def test_with_twice_the_timeout_the_loop_gets_every_retry(clock, worker):
+    *_, configure = typed(PAGE, "Keep your own dead-letter handling").splitlines()
+    clock.driver.script(configure)
+
+    assert list(attempts(clock, worker, MINUTE_MS)) == list(range(0, 70, 10))
+    # The last attempt began 10 minutes ago, and a read must wait as long again.
+    assert comes_after(clock, 10 * MINUTE_MS) == ["1-0"]
+
+
 def test_mode_redis_neither_limits_attempts_nor_redelivers(clock, worker):
     clock.driver.script(typed(PAGE, "Groups exactly as in Redis"))
 

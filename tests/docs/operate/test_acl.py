@@ -56,6 +56,7 @@ ADDED = {
         *(f"cluster|{n}" for n in ("slots", "shards", "nodes", "info")),
     ),
     "Sentinel clients": (),
+    "Let a worker create its group": (),
 }
 # The same by user, and by page for rules in running text.
 BESIDES = ADDED | {
@@ -142,14 +143,14 @@ def test_pasting_the_page_gives_the_users_that_are_tested(
     server, admin, tmp_path, shell
 ):
     blocks = [code for code in GUIDE.blocks("sh") if "SETUSER" in code]
-    added = [word for heading in ADDED for word in extended(heading).words]
+    added = [extended(heading) for heading in ADDED]
     admin.acl_deluser(*USERS)
 
     assert paste("".join(blocks), tmp_path, server.port, shell) == "OK\n" * len(blocks)
 
     assert list(tmp_path.iterdir()) == []  # No password became a redirection.
     for user in USERS:
-        more = added if user == "producer" else []
+        more = [word for rule in added if rule.user == user for word in rule.words]
         printed(user).create(admin, *more, password=f"{user}-secret")
         users = {line.split()[1]: line.split()[2:] for line in admin.acl_list()}
         assert sorted(users[user]) == sorted(users["printed"])
@@ -306,6 +307,14 @@ def test_a_sentinel_client_finds_the_server(admin, sentinel_port):
 
     assert denied(admin) == set()
     assert rule.commands <= used(admin)
+
+
+def test_a_worker_creates_only_its_own_group(admin):
+    extended("Let a worker create its group").create(admin)
+    create = "printed", "XGROUP", "CREATE", KEY
+
+    assert admin.acl_dryrun(*create, GROUP, "0", "MKSTREAM") == "OK"
+    assert "no permissions" in admin.acl_dryrun(*create, "other", "0")
 
 
 def test_a_script_runs(server, admin):
