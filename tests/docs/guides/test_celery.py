@@ -10,6 +10,7 @@ from unittest.mock import Mock, call
 
 import pytest
 from celery import Celery
+from celery.result import AsyncResult
 from kombu import Queue
 
 from felixresp.tasks.testing import InlineWorker
@@ -32,6 +33,21 @@ PAYMENTS_DOWN = """
 from unittest.mock import Mock
 payments = Mock(**{"charge.side_effect": ConnectionError("payments are down")})
 """
+
+
+@pytest.fixture(autouse=True)
+def _detach_results(monkeypatch):
+    """A result that is collected in a later module would look for the dead server."""
+    results, create = [], AsyncResult.__init__
+
+    def recording(self, *args, **kwargs):
+        results.append(self)
+        create(self, *args, **kwargs)
+
+    monkeypatch.setattr(AsyncResult, "__init__", recording)
+    yield
+    for result in results:
+        result.backend = None
 
 
 @pytest.fixture

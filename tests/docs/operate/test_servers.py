@@ -192,6 +192,7 @@ def test_data_moves_into_postgresql_and_through_a_dump(tmp_path, postgres, datab
     (move,) = STANDBYS.blocks("sh", "Move data in and out")
     dump, restore = BACKUP.blocks("sh", "With PostgreSQL")
     dump = dump.replace(STORE, database).replace("pg_dump", path_of("pg_dump"))
+    restore = restore.replace("psql", path_of("psql"))
 
     allow = " --store-allow " + " ".join(ALONE)
     Shell().run(move.strip().replace(STORE, database) + allow)
