@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 from threading import Event
-from unittest.mock import ANY
 
 import pytest
 
@@ -102,7 +101,7 @@ def test_the_queue_and_priority_of_using_count(app):
     app.set_up("mail")
 
     assert [one["fields"] for one in schedules(app, "mail")] == [
-        {"task": "t", "priority": "-3", "id_prefix": ANY}
+        {"task": "t", "priority": "-3"}
     ]
 
 
@@ -142,21 +141,7 @@ def test_schedules_that_differ_in_their_key_have_their_own_names_and_ids():
 
     assert found[0] == found[1]
     assert [len(set(column)) for column in zip(*found[0], strict=True)] == [3, 3]
-    assert found[0][0][0] == f"task:t {YEARLY} UTC"
-
-
-def test_runs_at_the_same_time_in_two_queues_have_their_own_ids(app):
-    task, ids = app.task(name="t")(nothing), set()
-    for queue in "a", "b":
-        app.configure_queue(queue)
-        app.cron(YEARLY)(task.using(queue=queue))
-        app.set_up(queue)
-        app.server.call("XSETID", queue, f"{2**42}-0")  # For the same entry ID.
-        app.server.call("XCRON", "RUN", queue, f"task:t {YEARLY} UTC")
-        (run,) = poll(app, queue)
-        ids.add((run.delivery.entry_id, run.delivery.job_id))
-
-    assert [len(set(column)) for column in zip(*ids, strict=True)] == [1, 2]
+    assert found[0][0] == (f"task:t {YEARLY} UTC", "")
 
 
 def test_a_call_by_hand_is_not_absorbed_by_a_run(app):

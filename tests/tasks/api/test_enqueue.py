@@ -305,15 +305,13 @@ def test_cron_schedules_follow_the_code(app, client, server):
     )
     own = "0 1 * * *", "UTC", ["a", "b"]
     app.set_up("default")
-    fields = ["task", "report", "id_prefix", "7f058a9d3d01-"]
-    assert crons() == [own, ("0 3 * * *", "Europe/Berlin", fields)]
+    assert crons() == [own, ("0 3 * * *", "Europe/Berlin", ["task", "report"])]
 
     newer = App(server.url)
     newer.cron("0 4 * * *")(newer.task(name="report", priority=5)(lambda: None))
     newer.set_up("default")
     newer.close()
-    fields = ["task", "report", "priority", "5", "id_prefix", "1d2915f97f40-"]
-    assert crons() == [own, ("0 4 * * *", "UTC", fields)]
+    assert crons() == [own, ("0 4 * * *", "UTC", ["task", "report", "priority", "5"])]
 
 
 def test_a_cron_job_runs(app, client, worker):

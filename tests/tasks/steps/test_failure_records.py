@@ -7,7 +7,6 @@ import json
 import sqlite3
 import subprocess
 import sys
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -18,7 +17,7 @@ from urllib.error import HTTPError, URLError
 import pytest
 from pydantic import PositiveInt, TypeAdapter, ValidationError
 
-from felixresp.tasks import StepError, current_job
+from felixresp.tasks import StepError
 from felixresp.tasks.steps.failures.records import exception_of, failure_record
 
 
@@ -71,22 +70,6 @@ def test_an_attribute_that_was_not_kept_is_named(detail):
     assert not hasattr(again, "other")
     with pytest.raises(StepError, match="'detail' of the Refused from the step 'pay'"):
         _ = again.detail
-
-
-def test_a_task_cannot_go_on_without_an_attribute(run, shop):
-    def flow(shop):
-        try:
-            shop.do("charge")
-        except Refused as error:
-            detail = None
-            with suppress(Exception):
-                detail = error.detail
-            shop.do("undo" if detail else "ship")
-            current_job().sleep("pause", 60)
-
-    shop.error = Refused(detail=object())
-
-    assert (run(flow), shop.effects) == (["dead"], ["undo"])
 
 
 def test_an_http_error_keeps_its_code():

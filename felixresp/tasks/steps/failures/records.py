@@ -260,8 +260,6 @@ def _stand_in(
         )
         if attribute not in lost:
             raise UnknownAttribute(msg)
-        if job:
-            job._steps.refuse(msg)
         raise StepError(msg)
 
     def unknown(error: Exception, attribute: str) -> object:
