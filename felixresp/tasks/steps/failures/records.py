@@ -19,6 +19,7 @@ from pydantic_core import PydanticCustomError, ValidationError
 
 from felixresp.tasks.errors import StepError
 from felixresp.tasks.message import running_job
+from felixresp.tasks.steps.failures import snapshots
 from felixresp.tasks.steps.failures.classes import STAND_IN, loaded_classes, names_of
 from felixresp.worker.failures import Failure
 
@@ -79,23 +80,14 @@ def exception_of(step: str, record: Mapping[str, Any]) -> Exception:
 
 
 def _write_exception(error: Exception, depth: int) -> dict[str, Any]:
-    kept = {}
-    lost = list(getattr(type(error), STAND_IN, ()))
-    room = _TEXT_MAX
-    for name, value in _attributes(error):
-        with suppress(TypeError, ValueError):
-            written = _write(value, depth)
-            if (size := len(json.dumps(written))) <= room:
-                kept[name] = written
-                room -= size
-        if name not in kept:
-            lost.append(name)
     data: dict[str, Any] = {
         "class": names_of(type(error), Exception),
         "message": _message(error),
-        "attributes": kept,
-        "lost": lost,
+        **_write_attributes(dict(_attributes(error)), depth),
     }
+    lost_before = getattr(type(error), STAND_IN, {})
+    data["lost"] += lost_before
+    data["snapshots"] |= lost_before
     if isinstance(error, ExceptionGroup):
         members = [_write_exception(one, depth - 1) for one in error.exceptions]
         data["group"] = error.message, members
@@ -104,6 +96,37 @@ def _write_exception(error: Exception, depth: int) -> dict[str, Any]:
     if isinstance(error.__cause__, Exception) and depth > 0:
         data["cause"] = _write_exception(error.__cause__, depth - 1)
     return data
+
+
+def _write_attributes(
+    attributes: Mapping[str, object], depth: int, room: int = _TEXT_MAX
+) -> dict[str, Any]:
+    """Write the plain attributes, and snapshots of the others, while there is room."""
+
+    def written_if_room(write: Callable[[Any, int], object], value: object) -> object:
+        nonlocal room
+        written = write(value, depth)
+        if (size := len(json.dumps(written))) > room:
+            raise ValueError(size)
+        room -= size
+        return written
+
+    kept = {}
+    for name, value in attributes.items():
+        with suppress(TypeError, ValueError):
+            kept[name] = written_if_room(_write, value)
+    lost = [name for name in attributes if name not in kept]
+    by_name = {}
+    for name in lost:
+        with suppress(Exception):
+            by_name[name] = written_if_room(_write_snapshot, attributes[name])
+    return {"attributes": kept, "lost": lost, "snapshots": by_name}
+
+
+def _write_snapshot(value: object, depth: int) -> dict[str, Any]:
+    description = snapshots.describe(value)
+    fields = dict(snapshots.fields(value)) if depth > 0 else {}
+    return description | _write_attributes(fields, depth - 4, _TEXT_MAX // 2)
 
 
 def _attributes(error: Exception) -> Iterator[tuple[str, object]]:
@@ -196,13 +219,7 @@ def _read_exception(data: Mapping[str, Any], step: str) -> Exception:
     """
     if "invalid" in data:
         return _validation_error(*data["invalid"])
-    values = {}
-    for name, written in data["attributes"].items():
-        if name == "__notes__" or not name.startswith("__"):
-            with suppress(LookupError, ValueError):  # A deploy has changed an enum.
-                values[name] = _read(written, step)
-    names = *data["lost"], *data["attributes"]
-    lost = [one for one in names if one not in values and not one.startswith("__")]
+    values, lost = _read_attributes(data, step)
     group = []
     if "group" in data:
         title, members = data["group"]
@@ -218,6 +235,33 @@ def _read_exception(data: Mapping[str, Any], step: str) -> Exception:
         with suppress(TypeError):
             object.__setattr__(error, "__cause__", _read_exception(data["cause"], step))
     return error
+
+
+def _read_attributes(
+    data: Mapping[str, Any], step: str
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the plain attributes, and the others with their snapshots as stored."""
+    values = {}
+    for name, written in data["attributes"].items():
+        if name == "__notes__" or not name.startswith("__"):
+            with suppress(LookupError, ValueError):  # A deploy has changed an enum.
+                values[name] = _read(written, step)
+    lost = {
+        name: data.get("snapshots", {}).get(name)
+        for name in (*data["lost"], *data["attributes"])
+        if name not in values and not name.startswith("__")
+    }
+    return values, lost
+
+
+def _read_snapshot(
+    data: Mapping[str, Any], step: str, path: str, refuse: Callable[[str], NoReturn]
+) -> snapshots.Snapshot:
+    values, lost = _read_attributes(data, step)
+    for name, snapshot in lost.items():
+        if snapshot:
+            values[name] = _read_snapshot(snapshot, step, f"{path}.{name}", refuse)
+    return snapshots.Snapshot(data, values, lambda name: refuse(f"{path}.{name}"))
 
 
 def _instance(kind: Any, group: list[Any], values: Mapping[str, object]) -> Exception:
@@ -236,7 +280,7 @@ def _instance(kind: Any, group: list[Any], values: Mapping[str, object]) -> Exce
 
 
 def _stand_in(
-    data: Mapping[str, Any], step: str, kept: Iterable[str], lost: list[str]
+    data: Mapping[str, Any], step: str, kept: Iterable[str], lost: Mapping[str, Any]
 ) -> type:
     """Return a subclass of the same name, with the stored message. If the class is not
     loaded, then its bases serve."""
@@ -249,7 +293,7 @@ def _stand_in(
         ]
     module, name = names[0]
 
-    def refuse(attribute: str) -> NoReturn:
+    def refuse(attribute: str, kind: type[StepError] = StepError) -> NoReturn:
         job = running_job.get(None)
         if job and not job._steps.main:  # A hook, such as Sentry's, inspects it.
             raise AttributeError(attribute)
@@ -258,11 +302,11 @@ def _stand_in(
             " not be stored: read it within the step, and raise an exception with"
             " plain values"
         )
-        if attribute not in lost:
-            raise UnknownAttribute(msg)
-        raise StepError(msg)
+        raise kind(msg)
 
     def unknown(error: Exception, attribute: str) -> object:
+        if snapshot := lost.get(attribute):
+            return _read_snapshot(snapshot, step, attribute, refuse)
         if attribute in lost:
             refuse(attribute)
         if attribute.startswith("__") or not hasattr(bases[0], "__getattr__"):
@@ -270,7 +314,7 @@ def _stand_in(
         try:
             return bases[0].__getattr__(error, attribute)
         except KeyError:  # It has looked for a lost attribute in ``__dict__``.
-            refuse(attribute)
+            refuse(attribute, UnknownAttribute)
 
     # These hide the slots, which may be read-only.
     body: dict[str, Any] = {one: None for one in kept if one != "args"}

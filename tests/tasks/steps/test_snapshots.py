@@ -1,0 +1,131 @@
+"""A handler reads the same from an exception's objects in a replay, or is refused."""
+
+import io
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import httpx
+import pytest
+import requests
+from pydantic import BaseModel
+from sentry_sdk.utils import event_from_exception
+
+from felixresp.tasks import StepError, current_job
+from felixresp.tasks.steps.failures.records import failure_record
+from tests.tasks.steps.test_failure_records import Refused, replayed
+
+URL = "https://bank.example/pay"
+BODY = b'{"code": "expired"}'
+HEADERS = {"Retry-After": "7", "Set-Cookie": "session=secret"}
+REQUEST = {"headers": {"Authorization": "secret"}, "json": {"card": "secret"}}
+
+
+def from_requests(body=BODY, *, stream=False):
+    response = requests.Response()
+    response.status_code, response.url, response.raw = 402, URL, io.BytesIO(body)
+    response.headers.update(HEADERS)
+    response.request = requests.Request("POST", URL, **REQUEST).prepare()
+    assert stream or response.content == body
+    return requests.HTTPError("402", response=response)
+
+
+def from_httpx(body=BODY):
+    request = httpx.Request("POST", URL, **REQUEST)
+    response = httpx.Response(402, headers=HEADERS, content=body, request=request)
+    return httpx.HTTPStatusError("402", request=request, response=response)
+
+
+@pytest.mark.parametrize("make_error", [from_requests, from_httpx])
+def test_an_undo_reads_the_response_in_every_run(run, shop, make_error):
+    def read(response):
+        return (
+            (response.status_code, bool(response), f"{response} {response.url}"),
+            (response.text, response.content, response.json()),
+            (response.headers["RETRY-after"], response.headers.get("ETag")),
+            isinstance(response, requests.Response),
+            getattr(response, "status", None),
+        )
+
+    def flow(shop):
+        try:
+            shop.do("charge")
+        except Exception as error:
+            seen.append(read(getattr(error, "response", None)))
+            shop.do("release")
+            current_job().sleep("pause", 60)
+            shop.do("tell")
+
+    seen, shop.error = [], make_error()
+
+    assert (run(flow), shop.effects) == (["done"], ["release", "tell"])
+    assert seen == [read(shop.error.response)] * 2
+    assert "secret" not in failure_record(shop.error)
+
+
+@pytest.mark.parametrize("make_error", [from_requests, from_httpx])
+def test_a_large_body_is_refused_and_the_status_kept(make_error):
+    response = replayed(make_error(b"x" * 100_000)).response
+
+    assert response.status_code == 402
+    with pytest.raises(StepError, match=r"'response\.text'"):
+        _ = response.text
+
+
+def test_a_streamed_body_is_left_unread():
+    error = from_requests(stream=True)
+
+    assert replayed(error).response.status_code == 402
+    assert error.response.raw.read() == BODY
+
+
+class Card(NamedTuple):
+    brand: str
+
+
+class Reason(BaseModel):
+    card: Card
+
+
+@dataclass
+class Detail:
+    reason: Reason
+    token: str = field(repr=False)
+
+
+def test_fields_are_kept_unless_they_are_hidden():
+    error = Refused(detail=Detail(Reason(card=Card("visa")), "secret"))
+    again = replayed(replayed(error))
+
+    assert again.detail.reason.card.brand == "visa"
+    assert "secret" not in failure_record(error)
+
+
+class Account:
+    def __init__(self):
+        self.password = "secret"
+
+    def __str__(self):
+        return "account 7"
+
+
+def test_sentry_can_report_the_exception():
+    event, _ = event_from_exception(replayed(Refused(detail=Account())))
+
+    assert event["exception"]["values"][0]["type"] == "Refused"
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda account: getattr(account, "password", None),
+        lambda account: account == 7,
+        lambda account: account != 7,
+        lambda account: account in {7},
+    ],
+)
+def test_what_a_snapshot_cannot_know_is_refused(use):
+    account = replayed(Refused(detail=Account())).detail
+
+    assert (str(account), isinstance(account, Account)) == ("account 7", True)
+    with pytest.raises(StepError, match=r"'detail\."):
+        use(account)
