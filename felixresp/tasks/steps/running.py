@@ -8,22 +8,33 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
 
 from felixresp.tasks.errors import Suspended
+from felixresp.tasks.steps.attempts import AttemptCount
 from felixresp.tasks.steps.run_state import RunState
-from felixresp.worker.failures import warn
+from felixresp.worker.failures import Failure, warn
+
+if TYPE_CHECKING:
+    from felixresp.tasks.task import Task
 
 _WAIT_S = 60  # A step may hang, or wait for the branch that has failed.
 _PAUSE_S = 0.02
 
 
-def until_ended(steps: set[str], state: RunState) -> Iterator[float]:
+def until_ended(
+    steps: set[str], state: RunState, task: Task[..., Any], error: BaseException | None
+) -> Iterator[float]:
     """Yield times to sleep until these steps have removed themselves from the set."""
-    if not steps:
-        return
+    outcome = state.end or error
+    is_failure = not isinstance(outcome, Suspended)
+    attempt = AttemptCount(state).counted
+    if outcome and is_failure and task.gives_up(Failure(outcome), attempt):
+        return  # No run follows, and a deploy during the wait would lose the failure.
     began = time.monotonic()
+    deadline = began + min(task.timeout or _WAIT_S, _WAIT_S)
     with state.asking():  # The task's timeout must not replace its outcome.
-        while steps and time.monotonic() - began < _WAIT_S:
+        while steps and time.monotonic() < deadline:
             yield _PAUSE_S
     if step := min(steps.copy(), default=""):
         warn("job %s leaves step %s running, and may run it twice", state.job_id, step)

@@ -89,7 +89,8 @@ def test_a_resumed_job_does_not_start_it_again(run, shop, booking):
     assert (run(flow), shop.effects) == (["done"], ["book"])
 
 
-def test_a_hung_step_does_not_prevent_the_retry(run, shop, monkeypatch, caplog):
+@pytest.mark.parametrize("is_final", [False, True])
+def test_a_hung_step_delays_only_a_retry(run, shop, monkeypatch, caplog, is_final):
     async def flow(shop):
         async def hang() -> None:
             booking.has_begun.set()
@@ -101,5 +102,7 @@ def test_a_hung_step_does_not_prevent_the_retry(run, shop, monkeypatch, caplog):
     booking = Booking(shop)
     monkeypatch.setattr(running, "_WAIT_S", 0.05)
 
-    assert run(flow) == ["retry", "done"]
-    assert "leaves step hang running" in caplog.text
+    outcomes = run(flow, give_up_on=(shop.error,) if is_final else ())
+
+    assert outcomes == (["dead"] if is_final else ["retry", "done"])
+    assert ("leaves step hang running" in caplog.text) != is_final

@@ -1,8 +1,7 @@
 """A handler reads the same from an exception's objects in a replay, or is refused."""
 
 import io
-from dataclasses import dataclass, field
-from typing import NamedTuple
+from dataclasses import asdict, dataclass, field
 
 import httpx
 import pytest
@@ -42,6 +41,7 @@ def test_an_undo_reads_the_response_in_every_run(run, shop, make_error):
             (response.status_code, bool(response), f"{response} {response.url}"),
             (response.text, response.content, response.json()),
             (response.headers["RETRY-after"], response.headers.get("ETag")),
+            dict(response.headers).get("Retry-After"),
             isinstance(response, requests.Response),
             getattr(response, "status", None),
         )
@@ -71,6 +71,20 @@ def test_a_large_body_is_refused_and_the_status_kept(make_error):
         _ = response.text
 
 
+def test_json_has_the_outcome_that_the_library_gave():
+    with_bom = replayed(from_httpx(b"\xef\xbb\xbf" + BODY))
+
+    assert with_bom.response.json() == {"code": "expired"}
+    with pytest.raises(requests.JSONDecodeError):
+        replayed(from_requests(b"<html>")).response.json()
+
+
+@pytest.mark.parametrize("detail", [[object()], {"code": object()}])
+def test_a_collection_has_no_snapshot(detail):
+    with pytest.raises(StepError, match="'detail'"):
+        _ = replayed(Refused(detail=detail)).detail
+
+
 def test_a_streamed_body_is_left_unread():
     error = from_requests(stream=True)
 
@@ -78,7 +92,8 @@ def test_a_streamed_body_is_left_unread():
     assert error.response.raw.read() == BODY
 
 
-class Card(NamedTuple):
+@dataclass
+class Card:
     brand: str
 
 
@@ -96,7 +111,8 @@ def test_fields_are_kept_unless_they_are_hidden():
     error = Refused(detail=Detail(Reason(card=Card("visa")), "secret"))
     again = replayed(replayed(error))
 
-    assert again.detail.reason.card.brand == "visa"
+    card = again.detail.reason.card
+    assert (asdict(card), repr(card)) == ({"brand": "visa"}, "Card(brand='visa')")
     assert "secret" not in failure_record(error)
 
 
@@ -105,7 +121,7 @@ class Account:
         self.password = "secret"
 
     def __str__(self):
-        return "account 7"
+        return self.password
 
 
 def test_sentry_can_report_the_exception():
@@ -118,6 +134,8 @@ def test_sentry_can_report_the_exception():
     "use",
     [
         lambda account: getattr(account, "password", None),
+        str,
+        repr,
         lambda account: account == 7,
         lambda account: account != 7,
         lambda account: account in {7},
@@ -126,6 +144,7 @@ def test_sentry_can_report_the_exception():
 def test_what_a_snapshot_cannot_know_is_refused(use):
     account = replayed(Refused(detail=Account())).detail
 
-    assert (str(account), isinstance(account, Account)) == ("account 7", True)
+    assert isinstance(account, Account)
+    assert "secret" not in failure_record(Refused(detail=Account()))
     with pytest.raises(StepError, match=r"'detail\."):
         use(account)

@@ -126,7 +126,9 @@ def _write_attributes(
 def _write_snapshot(value: object, depth: int) -> dict[str, Any]:
     description = snapshots.describe(value)
     fields = dict(snapshots.fields(value)) if depth > 0 else {}
-    return description | _write_attributes(fields, depth - 4, _TEXT_MAX // 2)
+    written = _write_attributes(fields, depth - 4, snapshots.ROOM)
+    is_plain = bool(fields) and not written["lost"]
+    return description | written | snapshots.texts(value, is_plain=is_plain)
 
 
 def _attributes(error: Exception) -> Iterator[tuple[str, object]]:
@@ -256,12 +258,12 @@ def _read_attributes(
 
 def _read_snapshot(
     data: Mapping[str, Any], step: str, path: str, refuse: Callable[[str], NoReturn]
-) -> snapshots.Snapshot:
+) -> object:
     values, lost = _read_attributes(data, step)
     for name, snapshot in lost.items():
         if snapshot:
             values[name] = _read_snapshot(snapshot, step, f"{path}.{name}", refuse)
-    return snapshots.Snapshot(data, values, lambda name: refuse(f"{path}.{name}"))
+    return snapshots.rebuild(data, values, lambda name: refuse(f"{path}.{name}"))
 
 
 def _instance(kind: Any, group: list[Any], values: Mapping[str, object]) -> Exception:

@@ -7,15 +7,18 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, NoReturn
 
 from pydantic import BaseModel
 
 from felixresp.tasks.steps.failures.classes import loaded_classes, names_of
 
+ROOM = 32 * 1024  # For the fields of one snapshot, as JSON.
 _TEXT_MAX = 1000
+_COOKIE = "set-cookie"
 _RESPONSE_FIELDS = (
     "status_code", "reason", "reason_phrase", "url",
     "ok", "is_success", "is_error", "is_client_error", "is_server_error",
@@ -27,36 +30,52 @@ _OPERATORS = (
 
 
 def describe(value: object) -> dict[str, Any]:
-    """Return what a snapshot keeps besides the fields. The object's code may raise."""
-    is_compared_by_identity = callable(value) or type(value) is object
-    if is_compared_by_identity or isinstance(value, str | bytes):
+    """Return what every snapshot keeps. Raises TypeError if the value can have none."""
+    # ``is`` and ``match`` would silently tell these from their snapshots.
+    if callable(value) or type(value) is object or isinstance(value, Collection):
         raise TypeError(type(value))
-    text = str(value)
     return {
         "class": names_of(value.__class__, object),
         "bool": bool(value),
-        "str": text if len(text) <= _TEXT_MAX else None,
         "names": list(getattr(value, "__dict__", ())),
     }
 
 
+def texts(value: object, *, is_plain: bool) -> dict[str, str]:
+    """Return ``str`` and ``repr``, if they show no more than the stored fields do."""
+    kind = value.__class__
+    if not (is_plain or _is_response(kind) or kind.__name__ == "URL"):
+        return {}
+    both = {"__str__": str(value), "__repr__": repr(value)}
+    return {method: text for method, text in both.items() if len(text) <= _TEXT_MAX}
+
+
 def fields(value: Any) -> Iterator[tuple[str, object]]:
-    """Yield the fields of an HTTP response, dataclass, model or named tuple."""
-    names: list[str] = []
+    """Yield the fields of an HTTP response, a dataclass or a pydantic model."""
     if _is_response(value.__class__):
-        headers = {name.lower(): text for name, text in value.headers.items()}
-        headers.pop("set-cookie", None)
-        yield "headers", headers
-        names += _RESPONSE_FIELDS
-        if isinstance(vars(value).get("_content"), bytes):  # The body has arrived.
-            names += "text", "content"
+        yield from _response_fields(value)
     elif dataclasses.is_dataclass(value):
-        names += (field.name for field in dataclasses.fields(value) if field.repr)
+        names = (field.name for field in dataclasses.fields(value) if field.repr)
+        yield from _read(value, names)
     elif isinstance(value, BaseModel):
         declared = value.__class__.model_fields
-        names += (name for name, field in declared.items() if field.repr)
-    elif isinstance(value, tuple):
-        names += getattr(value, "_fields", ())
+        yield from _read(value, (name for name in declared if declared[name].repr))
+
+
+def _response_fields(response: Any) -> Iterator[tuple[str, object]]:
+    yield from _read(response, _RESPONSE_FIELDS)
+    pairs = response.headers.items()
+    yield "headers", {name: text for name, text in pairs if name.lower() != _COOKIE}
+    body = vars(response).get("_content")  # ``content`` would download it.
+    if isinstance(body, bytes) and len(body) <= ROOM:
+        try:
+            yield "json", json.dumps(response.json())
+        except ValueError as error:
+            yield "json", error
+        yield from _read(response, ["text", "content"])
+
+
+def _read(value: object, names: Iterable[str]) -> Iterator[tuple[str, object]]:
     for name in names:
         with suppress(Exception):
             yield name, getattr(value, name)
@@ -68,11 +87,12 @@ def _is_response(kind: type) -> bool:
 
 
 class _Headers(Mapping[str, str]):
-    def __init__(self, by_lower_name: dict[str, str]) -> None:
-        self._headers = by_lower_name
+    def __init__(self, headers: dict[str, str]) -> None:
+        self._headers = headers
+        self._by_lower_name = {name.lower(): text for name, text in headers.items()}
 
     def __getitem__(self, name: str) -> str:
-        return self._headers[name.lower()]
+        return self._by_lower_name[name.lower()]
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._headers)
@@ -84,7 +104,7 @@ class _Headers(Mapping[str, str]):
         return repr(self._headers)
 
 
-class Snapshot:
+class _Snapshot:
     """Answers as the object did, or calls ``refuse`` with the attribute that it lacks.
 
     It is no real instance, because data from the server must not build any class.
@@ -99,17 +119,11 @@ class Snapshot:
         vars(self).update(values)
         self._description = description
         self._refuse = refuse
-        self._classes = loaded_classes(description["class"], object)
         if _is_response(self.__class__):
             if isinstance(values.get("headers"), dict):
                 self.headers = _Headers(values["headers"])
-            if isinstance(values.get("text"), str):
-                self.json = lambda **options: json.loads(values["text"], **options)
-
-    @property  # type: ignore[misc]
-    def __class__(self) -> type:  # For ``isinstance``.
-        kind: type = self._classes[-1] if self._classes else Snapshot
-        return kind
+            if "json" in values:
+                self.json = partial(self._json, values["json"])
 
     def __getattr__(self, name: str) -> NoReturn:
         if not name.startswith("__") and self._may_have_had(name):
@@ -125,11 +139,35 @@ class Snapshot:
         return bool(self._description["bool"])
 
     def __str__(self) -> str:
-        text: str | None = self._description["str"]
-        return self._refuse("__str__") if text is None else text
+        return self._text("__str__")
 
     def __repr__(self) -> str:
-        return f"<snapshot of {self.__class__.__name__}>"
+        return self._text("__repr__")
+
+    def _text(self, method: str) -> str:
+        text: str | None = self._description.get(method)
+        return self._refuse(method) if text is None else text
+
+    def _json(self, outcome: str | Exception, **options: Any) -> Any:
+        if options:
+            self._refuse("json")
+        if isinstance(outcome, Exception):
+            raise outcome
+        return json.loads(outcome)
+
+
+def rebuild(
+    description: Mapping[str, Any],
+    values: Mapping[str, Any],
+    refuse: Callable[[str], NoReturn],
+) -> object:
+    """Return the snapshot of an object, with these values of its fields."""
+    body: dict[str, Any] = {}
+    if classes := loaded_classes(description["class"], object):
+        body["__class__"] = kind = classes[-1]  # For ``isinstance``.
+        if dataclasses.is_dataclass(kind):  # For ``asdict``.
+            body["__dataclass_fields__"] = kind.__dataclass_fields__
+    return type("Snapshot", (_Snapshot,), body)(description, values, refuse)
 
 
 def _refusing(method: str) -> Callable[..., NoReturn]:
@@ -138,4 +176,4 @@ def _refusing(method: str) -> Callable[..., NoReturn]:
 
 # Python's default for ``==`` would answer False, and so change the task's path.
 for _operator in _OPERATORS:
-    setattr(Snapshot, f"__{_operator}__", _refusing(f"__{_operator}__"))
+    setattr(_Snapshot, f"__{_operator}__", _refusing(f"__{_operator}__"))
