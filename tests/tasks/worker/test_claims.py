@@ -113,6 +113,17 @@ def test_a_slow_lease_renewal_closes_no_connection_that_has_polled(start, client
 
 
 @pytest.mark.slow
+def test_a_worker_without_a_free_slot_sets_up_its_other_queues(start, server, client):
+    sample.app.url = server.url
+    sample.wait_for.using(queue="wide").enqueue("end")
+    worker = start("--concurrency=1", "--queues=wide,default")
+    worker.pids("end.began")
+
+    until(lambda: client.exists("default"))
+    until(lambda: client.execute_command("XCRON LIST default"))
+
+
+@pytest.mark.slow
 def test_one_request_renews_the_leases_of_all_queues(start, server):
     renewed = []
 
