@@ -18,7 +18,8 @@ import pytest
 from pydantic import PositiveInt, TypeAdapter, ValidationError
 
 from felixresp.tasks import StepError
-from felixresp.tasks.steps.failures.records import exception_of, failure_record
+from felixresp.tasks.steps.failures.reading import exception_of
+from felixresp.tasks.steps.failures.writing import failure_record
 
 
 class Refused(ValueError):

@@ -1,16 +1,22 @@
 """A handler reads the same from an exception's objects in a replay, or is refused."""
 
 import io
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field
+from http.client import parse_headers
+from urllib.error import HTTPError
 
+import aiohttp
 import httpx
 import pytest
 import requests
+from multidict import CIMultiDict, CIMultiDictProxy
 from pydantic import BaseModel
 from sentry_sdk.utils import event_from_exception
+from yarl import URL as YARL
 
 from felixresp.tasks import StepError, current_job
-from felixresp.tasks.steps.failures.records import failure_record
+from felixresp.tasks.steps.failures.writing import failure_record
 from tests.tasks.steps.test_failure_records import Refused, replayed
 
 URL = "https://bank.example/pay"
@@ -44,6 +50,7 @@ def test_an_undo_reads_the_response_in_every_run(run, shop, make_error):
             dict(response.headers).get("Retry-After"),
             isinstance(response, requests.Response),
             getattr(response, "status", None),
+            (response.request.method, str(response.request.url)),
         )
 
     def flow(shop):
@@ -71,6 +78,50 @@ def test_a_large_body_is_refused_and_the_status_kept(make_error):
         _ = response.text
 
 
+@pytest.mark.parametrize("make_error", [from_requests, from_httpx])
+@pytest.mark.parametrize(("encoding", "words"), [("utf-8", 2000), ("utf-16", 50)])
+def test_a_body_in_another_alphabet_is_kept(make_error, encoding, words):
+    error = make_error(f'{{"why": "{"отказ " * words}"}}'.encode(encoding))
+    again = replayed(error).response
+
+    assert again.json() == error.response.json()
+    assert (again.text, again.content) == (error.response.text, error.response.content)
+
+
+def test_a_url_keeps_its_parts():
+    url = replayed(from_httpx()).request.url
+
+    assert (url.host, url.path, str(url)) == ("bank.example", "/pay", URL)
+
+
+def from_aiohttp():
+    sent = CIMultiDictProxy(CIMultiDict(REQUEST["headers"]))
+    request = aiohttp.RequestInfo(YARL(URL), "POST", sent, YARL(URL))
+    headers = CIMultiDictProxy(CIMultiDict(HEADERS))
+    return aiohttp.ClientResponseError(request, (), status=402, headers=headers)
+
+
+def from_urllib():
+    lines = "".join(f"{name}: {text}\r\n" for name, text in HEADERS.items())
+    headers = parse_headers(io.BytesIO(lines.encode()))
+    with HTTPError(URL, 402, "Pay", headers, io.BytesIO()) as error:
+        return error
+
+
+@pytest.mark.parametrize("make_error", [from_aiohttp, from_urllib])
+def test_an_exceptions_own_headers_are_kept(make_error):
+    headers = replayed(make_error()).headers
+
+    assert (headers["retry-after"], headers.get("ETag")) == ("7", None)
+    assert "secret" not in failure_record(make_error(), ["headers", "request_info"])
+
+
+def test_the_request_of_aiohttp_is_kept():
+    request = replayed(from_aiohttp()).request_info
+
+    assert (request.method, request.url.path) == ("POST", "/pay")
+
+
 def test_json_has_the_outcome_that_the_library_gave():
     with_bom = replayed(from_httpx(b"\xef\xbb\xbf" + BODY))
 
@@ -80,7 +131,7 @@ def test_json_has_the_outcome_that_the_library_gave():
 
 
 @pytest.mark.parametrize("detail", [[object()], {"code": object()}])
-def test_a_collection_has_no_snapshot(detail):
+def test_a_collection_is_refused_if_a_member_is(detail):
     with pytest.raises(StepError, match="'detail'"):
         _ = replayed(Refused(detail=detail)).detail
 
@@ -122,6 +173,49 @@ class Account:
 
     def __str__(self):
         return self.password
+
+
+class Item:
+    __slots__ = "sku", "supplier"
+
+    def __init__(self, sku):
+        self.sku, self.supplier = sku, Account()
+        self.supplier.name = "Acme"
+
+    @property
+    def stock(self):
+        raise SystemExit  # This stands for a query.
+
+
+@pytest.mark.parametrize("has_clause", [False, True])
+def test_an_object_keeps_what_the_code_names(app, worker, shop, queues, has_clause):
+    def handle():
+        try:
+            shop.do("charge")
+        except Refused as error:
+            shop.do("release")
+            return error.detail["missing"].pop().sku, error
+
+    @app.task
+    def order() -> None:
+        if has_clause:
+            sku, error = handle()
+        else:
+            with ThreadPoolExecutor() as pool:
+                error = pool.submit(shop.do, "charge").exception()
+            shop.do("release")
+            sku = error.detail["missing"].pop().sku
+        (item,) = error.detail["missing"]
+        seen.append((sku, item.supplier.name, error.detail["count"] or item.stock))
+        assert "secret" not in str(queues.call("HGETALL", *queues.step_keys()))
+        current_job().sleep("pause", 60)
+
+    seen = []
+    shop.error = Refused(detail={"count": 2, "missing": [Item("a"), Item("b")]})
+    order.enqueue()
+
+    assert worker.run_until_empty()[-1].outcome == "done"
+    assert seen == [("b", "Acme", 2)] * 2
 
 
 def test_sentry_can_report_the_exception():

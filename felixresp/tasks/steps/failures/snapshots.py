@@ -1,6 +1,7 @@
 """Snapshots of the objects that a stored exception holds, such as an HTTP response.
 
-Only known fields are read: other attributes may hold credentials, or do I/O.
+Only known fields are read, and the instance attributes that the task's code names.
+Other attributes may hold credentials, and a property may do I/O.
 """
 
 from __future__ import annotations
@@ -9,7 +10,11 @@ import dataclasses
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
+from email.message import Message
 from functools import partial
+from http.client import HTTPMessage
+from inspect import getattr_static
+from types import CodeType, MemberDescriptorType
 from typing import Any, NoReturn
 
 from pydantic import BaseModel
@@ -18,21 +23,30 @@ from felixresp.tasks.steps.failures.classes import loaded_classes, names_of
 
 ROOM = 32 * 1024  # For the fields of one snapshot, as JSON.
 _TEXT_MAX = 1000
-_COOKIE = "set-cookie"
+_SECRET_HEADERS = "set-cookie", "cookie", "authorization"
 _RESPONSE_FIELDS = (
-    "status_code", "reason", "reason_phrase", "url",
+    "status_code", "reason", "reason_phrase", "url", "request", "elapsed",
     "ok", "is_success", "is_error", "is_client_error", "is_server_error",
 )  # fmt: skip
+_REQUEST_FIELDS = "method", "url", "real_url", "path_url"
+_URL_FIELDS = "scheme", "host", "port", "path", "fragment"
 _OPERATORS = (
     "eq", "lt", "le", "gt", "ge", "hash", "len", "iter", "contains", "getitem",
     "int", "float",
 )  # fmt: skip
 
 
+def names_in(code: CodeType) -> set[str]:
+    """Return the names of attributes in a function, and in those that it defines."""
+    inner = (one for one in code.co_consts if isinstance(one, CodeType))
+    return set(code.co_names).union(*map(names_in, inner))
+
+
 def describe(value: object) -> dict[str, Any]:
     """Return what every snapshot keeps. Raises TypeError if the value can have none."""
     # ``is`` and ``match`` would silently tell these from their snapshots.
-    if callable(value) or type(value) is object or isinstance(value, Collection):
+    is_collection = isinstance(value, Collection) and not _is_request(value)
+    if callable(value) or type(value) is object or is_collection:
         raise TypeError(type(value))
     return {
         "class": names_of(value.__class__, object),
@@ -41,38 +55,72 @@ def describe(value: object) -> dict[str, Any]:
     }
 
 
-def texts(value: object, *, is_plain: bool) -> dict[str, str]:
+def describe_headers(value: Any) -> dict[str, Any]:
+    """Return the snapshot of a case-insensitive mapping, and else an empty dict."""
+    if not isinstance(value, Mapping | Message):
+        return {}
+    name = next(iter(value), None)
+    if not (isinstance(name, str) and name.swapcase() != name):
+        return {}
+    if name.swapcase() not in value:
+        return {}
+    return {"headers": _public_headers(value), "message": isinstance(value, Message)}
+
+
+def _public_headers(headers: Any) -> dict[str, str]:
+    names = (name for name in headers if name.lower() not in _SECRET_HEADERS)
+    return {str(name): headers[name] for name in names}
+
+
+def texts(value: object, *, is_whole: bool) -> dict[str, str]:
     """Return ``str`` and ``repr``, if they show no more than the stored fields do."""
     kind = value.__class__
-    if not (is_plain or _is_response(kind) or kind.__name__ == "URL"):
+    has_fields = dataclasses.is_dataclass(kind) or issubclass(kind, BaseModel)
+    shows_fields = is_whole and has_fields and not _is_request(value)
+    if not (shows_fields or _is_response(kind) or _is_url(kind)):
         return {}
     both = {"__str__": str(value), "__repr__": repr(value)}
     return {method: text for method, text in both.items() if len(text) <= _TEXT_MAX}
 
 
-def fields(value: Any) -> Iterator[tuple[str, object]]:
-    """Yield the fields of an HTTP response, a dataclass or a pydantic model."""
+def fields(value: Any, named: Collection[str]) -> Iterator[tuple[str, object]]:
+    """Yield the fields of an object of a known kind, and else the named attributes."""
     if _is_response(value.__class__):
         yield from _response_fields(value)
+    elif _is_url(value.__class__):
+        yield from _read(value, _URL_FIELDS)
     elif dataclasses.is_dataclass(value):
         names = (field.name for field in dataclasses.fields(value) if field.repr)
         yield from _read(value, names)
     elif isinstance(value, BaseModel):
         declared = value.__class__.model_fields
         yield from _read(value, (name for name in declared if declared[name].repr))
+    elif _is_request(value):
+        yield from _read(value, _REQUEST_FIELDS)
+    else:
+        yield from _read(value, (name for name in named if _is_stored(value, name)))
+
+
+def _is_stored(value: object, name: str) -> bool:
+    """Tell whether the object has this attribute at hand, without running code."""
+    kind = type(value)
+    is_slot = isinstance(getattr_static(kind, name, None), MemberDescriptorType)
+    is_django_key = name == "pk" and hasattr(kind, "_meta")
+    return is_slot or is_django_key or name in getattr(value, "__dict__", ())
 
 
 def _response_fields(response: Any) -> Iterator[tuple[str, object]]:
     yield from _read(response, _RESPONSE_FIELDS)
-    pairs = response.headers.items()
-    yield "headers", {name: text for name, text in pairs if name.lower() != _COOKIE}
+    yield "headers", _public_headers(response.headers)
     body = vars(response).get("_content")  # ``content`` would download it.
     if isinstance(body, bytes) and len(body) <= ROOM:
         try:
-            yield "json", json.dumps(response.json())
+            yield "json", json.dumps(response.json(), ensure_ascii=False)
         except ValueError as error:
             yield "json", error
-        yield from _read(response, ["text", "content"])
+        yield "text", (text := response.text)
+        is_same = text.encode(errors="replace") == body
+        yield ("is_utf8", True) if is_same else ("content", body)
 
 
 def _read(value: object, names: Iterable[str]) -> Iterator[tuple[str, object]]:
@@ -84,6 +132,26 @@ def _read(value: object, names: Iterable[str]) -> Iterator[tuple[str, object]]:
 def _is_response(kind: type) -> bool:
     """Tell whether this is the response class of requests, httpx or the like."""
     return hasattr(kind, "raise_for_status") and hasattr(kind, "json")
+
+
+def _is_request(value: object) -> bool:
+    """Tell whether this is an HTTP request, whose headers and body may be secret."""
+    has = partial(getattr_static, value, default=None)
+    return has("method") is not None and has("url") is not None
+
+
+def _is_url(kind: type) -> bool:
+    """Tell whether this is the class of httpx, yarl or the like."""
+    return kind.__name__ == "URL"
+
+
+def rebuild_headers(description: Mapping[str, Any]) -> object:
+    if not description["message"]:
+        return _Headers(description["headers"])
+    message = HTTPMessage()  # It has None for a missing header.
+    for name, text in description["headers"].items():
+        message[name] = text
+    return message
 
 
 class _Headers(Mapping[str, str]):
@@ -122,6 +190,8 @@ class _Snapshot:
         if _is_response(self.__class__):
             if isinstance(values.get("headers"), dict):
                 self.headers = _Headers(values["headers"])
+            if values.get("is_utf8") and "text" in values:
+                self.content = values["text"].encode()
             if "json" in values:
                 self.json = partial(self._json, values["json"])
 
