@@ -35,7 +35,7 @@ _OUTCOMES: Mapping[str, str] = {
     "standing": "Running",
     "lapse": "Claim expired",
     "disconnect": "Worker disconnected",
-    "silent": "Nacked unprocessed",
+    "silent": "Given back",
     "fail": "Failed",
     "fatal": "Failed permanently",
     "takeover": "Replaced by another claim",

@@ -15,6 +15,7 @@ _WHY = (
     "whose parent has caught the failure or is gone. A retry could repeat what the"
     " parent has undone."
 )
+IS_ORPHAN = f"This is a child {_WHY}"
 ALL_INCLUDED = f"This includes the children {_WHY}"
 
 

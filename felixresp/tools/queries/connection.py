@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import socket
+import ssl
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -72,6 +73,7 @@ class Client:
         elif ends_in_newline(self._password or ""):
             _warn_of_newline(variable)
         self._connection: socket.socket | None = None
+        self._has_answered = False
         self.ask_all([])
 
     @property
@@ -134,7 +136,16 @@ class Client:
         except OSError as error:
             self.close()
             msg = f"{self.name} does not answer: {error.strerror or error}"
-            raise FatalError(msg) from None
+            raise FatalError(msg + self._tls_advice(error)) from None
+
+    def _tls_advice(self, error: OSError) -> str:
+        if isinstance(error, ssl.SSLCertVerificationError):
+            has_ca = any(option.startswith("ssl_ca") for option in self.url.options)
+            return "" if has_ca else "; for your own CA, add ?ssl_ca_certs=FILE"
+        is_closed = isinstance(error, ConnectionResetError) or str(error) == _CLOSED
+        if is_closed and self.url.scheme == "redis" and not self._has_answered:
+            return "; if the server uses TLS, write rediss://"
+        return ""
 
     def _raise_last_error(self) -> None:
         """Raise the error that the server sent before it disconnected, if any, for
@@ -188,6 +199,8 @@ class Client:
     def _read(self, depth: int = 0) -> Any:
         """Read one RESP2 reply. Raises OSError for malformed input."""
         line = self._replies.readline(_LINE_MAX_BYTES)
+        if line:
+            self._has_answered = True
         kind = line[:1]
         rest = line[1:-2]
         if not line.endswith(b"\r\n"):

@@ -96,6 +96,16 @@ def outage(shop, call):
     call(f"dead discard orders {jobs['discarded'].id} --yes")
 
 
+@pytest.mark.parametrize(
+    ("name", "advice"), [("caught", "discard"), ("plain", "redrive")]
+)
+def test_an_orphan_is_shown_with_other_advice(shop, call, name, advice):
+    shop.place(name)
+
+    last_line = call(f"dead show pay {shop.charge_ids[0]}").splitlines()[-1]
+    assert f" it: felixresp dead {advice} pay workers " in last_line
+
+
 def url_for(server, redis, rules):
     words = re.findall(r"\(.*?\)|\S+", rules)
     redis.execute_command("ACL SETUSER", "ann", "reset", "on", ">pw", *words)
