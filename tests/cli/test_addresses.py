@@ -13,7 +13,9 @@ from redis import Redis
 
 from felixresp.cli import backup
 from felixresp.cli.copy import command as copying
+from felixresp.client.errors import FatalError
 from felixresp.storage.checkpoint.backup_file import BackupFile
+from felixresp.tools.queries.connection import Client
 from felixresp.tools.web.backend import Backend
 from tests.cli.calls import Calls
 from tests.support.certificates import Authority
@@ -55,6 +57,15 @@ def addresses(tmp_path: Path) -> Iterator[Addresses]:
     with ServerProcess.start(tmp_path / "first", *flags, port=free_port()) as first:
         Redis(HOST, first.port, password="secret").set("a", 1)
         yield Addresses(tmp_path, first, tls_port)
+
+
+def test_a_wrong_url_for_tls_gets_advice(addresses: Addresses) -> None:
+    without_ca = addresses.urls["rediss"].partition("?")[0]
+
+    with pytest.raises(FatalError, match=r"add \?ssl_ca_certs=FILE"):
+        Client(without_ca)
+    with pytest.raises(FatalError, match="write rediss://"):
+        Client(without_ca.replace("rediss", "redis"))
 
 
 @pytest.mark.parametrize("scheme", ["rediss", "unix"])

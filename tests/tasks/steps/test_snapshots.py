@@ -94,6 +94,23 @@ def test_a_url_keeps_its_parts():
     assert (url.host, url.path, str(url)) == ("bank.example", "/pay", URL)
 
 
+def test_a_named_secret_is_not_stored():
+    error = Refused(detail=Account())
+    error.detail.api_key, error.detail.headers = "secret", REQUEST["headers"]
+
+    assert "secret" not in failure_record(error, ["api_key", "headers", "password"])
+
+
+@pytest.mark.parametrize(
+    "url", [f"{URL}?key=secret", "https://ann:secret@bank.example"]
+)
+def test_a_url_with_credentials_is_stored_only_if_named(url):
+    error = httpx.ReadTimeout("slow", request=httpx.Request("GET", url))
+
+    assert "secret" not in failure_record(error)
+    assert "secret" in failure_record(error, ["url"])
+
+
 def from_aiohttp():
     sent = CIMultiDictProxy(CIMultiDict(REQUEST["headers"]))
     request = aiohttp.RequestInfo(YARL(URL), "POST", sent, YARL(URL))

@@ -1,9 +1,11 @@
 """A timeout that leaves a parallel step running happens again in a replay."""
 
 import asyncio
+import json
 import textwrap
 import threading
-from concurrent.futures import ThreadPoolExecutor, as_completed
+import time
+from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from contextlib import contextmanager, nullcontext, suppress
 
 import pytest
@@ -54,9 +56,6 @@ class Bank:
         with ThreadPoolExecutor() as pool:
             try:
                 yield pool
-            except TimeoutError:
-                pool.shutdown(wait=False)
-                raise
             finally:
                 self.answer()
 
@@ -76,10 +75,16 @@ def pool(bank):
         bank.answer()
 
 
+def wait_or_raise(future):
+    if wait([future], BRIEF_S).not_done:
+        raise TimeoutError
+
+
 WAITS = {
     "result": lambda future: future.result(BRIEF_S),
     "exception": lambda future: future.exception(BRIEF_S),
     "as_completed": lambda future: list(as_completed([future], BRIEF_S)),
+    "wait": wait_or_raise,
 }
 
 
@@ -90,13 +95,13 @@ def undo_or_ship(shop, bank, is_late):
     shop.do("apologise" if is_late else "thank")
 
 
-@pytest.mark.parametrize("wait", WAITS)
+@pytest.mark.parametrize("how", WAITS)
 @pytest.mark.parametrize("is_joined", [False, True])
-def test_an_undone_order_is_not_shipped(run, shop, bank, pool, wait, is_joined):
+def test_an_undone_order_is_not_shipped(run, shop, bank, pool, how, is_joined):
     def flow(shop):
         try:
             with bank.joined_pool() if is_joined else nullcontext(pool) as used:
-                WAITS[wait](bank.submit(used))
+                WAITS[how](bank.submit(used))
         except TimeoutError:
             undo_or_ship(shop, bank, True)
         else:
@@ -106,24 +111,83 @@ def test_an_undone_order_is_not_shipped(run, shop, bank, pool, wait, is_joined):
     assert sorted(shop.effects) == ["apologise", "charge", "release"]
 
 
-def test_the_undo_may_follow_the_handler(run, shop, bank):
+@pytest.mark.parametrize("how", WAITS)
+def test_the_undo_may_follow_the_handler_and_the_result(run, shop, bank, pool, how):
     def flow(shop):
-        is_late = True
-        with bank.joined_pool() as pool, suppress(TimeoutError):
-            is_late = not bank.submit(pool).result(BRIEF_S)
-        undo_or_ship(shop, bank, is_late)
+        future, is_late = bank.submit(pool), True
+        with suppress(TimeoutError):
+            WAITS[how](future)
+            is_late = False
+        bank.answer()
+        future.result(30)
+        shop.do("refund" if is_late else "ship")
+        if current_job().attempt == 1:
+            raise Retry  # It has nothing to do with the timeout.
 
-    assert (run(flow), shop.effects) == (["done"], ["charge", "release", "apologise"])
+    assert (run(flow), shop.effects) == (["retry", "done"], ["charge", "refund"])
 
 
-@pytest.mark.parametrize("style", ["to_thread", "shield"])
+def test_a_timeout_counts_if_the_replay_has_not_reached_the_step(run, shop, bank, pool):
+    def branch():
+        assert may_begin.wait(30)
+        return bank.charge()
+
+    def flow(shop):
+        future = pool.submit(branch)
+        assert bank.has_begun.wait(30)
+        if wait([future], 0).not_done:
+            shop.do("warn")
+        may_begin.set()
+        bank.answer()
+        shop.do(future.result(20))  # A withheld step would take longer.
+        may_begin.clear()
+        current_job().sleep("pause", 60)
+
+    may_begin = threading.Event()
+    may_begin.set()
+
+    assert (run(flow), shop.effects) == (["done"], ["warn", "charge", "paid"])
+
+
+def test_another_timeout_withholds_no_step(run, shop, bank, pool, queues):
+    def flow(shop):
+        future = bank.submit(pool)
+        try:
+            raise TimeoutError
+        except TimeoutError:
+            shop.do("warn")
+        assert not queues.call("HEXISTS", *queues.step_keys(), "timeouts:charge")
+        bank.answer()
+        shop.do(future.result(30))
+
+    assert (run(flow), shop.effects) == (["done"], ["warn", "charge", "paid"])
+
+
+def test_the_wait_counts_from_the_submission(run, bank, pool, queues):
+    def branch():
+        current_job().step("check", time.sleep, 2 * BRIEF_S)
+        bank.charge()
+
+    def flow(shop):
+        future = pool.submit(branch)
+        assert bank.has_begun.wait(30)
+        wait([future], 0)
+        shop.do("release")
+        stored.append(queues.call("HGET", *queues.step_keys(), "timeouts:charge"))
+        bank.answer()
+        future.result(30)
+
+    stored = []
+
+    assert run(flow) == ["done"]
+    count, after_s = json.loads(*stored)
+    assert (count, after_s >= 2 * BRIEF_S) == (1, True)
+
+
 @pytest.mark.parametrize("is_parallel", [False, True])
-def test_an_async_order_is_not_shipped(run, shop, bank, style, is_parallel):
+def test_an_async_order_is_not_shipped(run, shop, bank, is_parallel):
     async def flow(shop):
-        if style == "to_thread":
-            charge = await bank.start(asyncio.to_thread(bank.charge))
-        else:
-            charge = asyncio.shield(await bank.start(bank.acharge()))
+        charge = await bank.start(asyncio.to_thread(bank.charge))
         try:
             await asyncio.wait_for(charge, BRIEF_S)
         except TimeoutError:

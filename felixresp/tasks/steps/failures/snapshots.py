@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from email.message import Message
@@ -23,7 +24,12 @@ from felixresp.tasks.steps.failures.classes import loaded_classes, names_of
 
 ROOM = 32 * 1024  # For the fields of one snapshot, as JSON.
 _TEXT_MAX = 1000
-_SECRET_HEADERS = "set-cookie", "cookie", "authorization"
+_SECRET_HEADER = re.compile(r".*(cookie|authorization|api-?key)", re.IGNORECASE)
+# The task may name such an attribute for another object, as in ``settings.api_key``.
+_SECRET_NAME = re.compile(
+    r"(api|access|private)_?key|secret|token|passw|credential|auth\b|cookie|header",
+    re.IGNORECASE,
+)
 _RESPONSE_FIELDS = (
     "status_code", "reason", "reason_phrase", "url", "request", "elapsed",
     "ok", "is_success", "is_error", "is_client_error", "is_server_error",
@@ -68,7 +74,7 @@ def describe_headers(value: Any) -> dict[str, Any]:
 
 
 def _public_headers(headers: Any) -> dict[str, str]:
-    names = (name for name in headers if name.lower() not in _SECRET_HEADERS)
+    names = (name for name in headers if not _SECRET_HEADER.match(name))
     return {str(name): headers[name] for name in names}
 
 
@@ -96,9 +102,13 @@ def fields(value: Any, named: Collection[str]) -> Iterator[tuple[str, object]]:
         declared = value.__class__.model_fields
         yield from _read(value, (name for name in declared if declared[name].repr))
     elif _is_request(value):
-        yield from _read(value, _REQUEST_FIELDS)
+        for name, field in _read(value, _REQUEST_FIELDS):
+            may_be_secret = "?" in str(field) or "@" in str(field)
+            if name in named or not may_be_secret:
+                yield name, field
     else:
-        yield from _read(value, (name for name in named if _is_stored(value, name)))
+        public = (name for name in named if not _SECRET_NAME.search(name))
+        yield from _read(value, (name for name in public if _is_stored(value, name)))
 
 
 def _is_stored(value: object, name: str) -> bool:

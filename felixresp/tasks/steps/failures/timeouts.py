@@ -1,27 +1,28 @@
-"""Replay the timeouts that leave a parallel step running, as ``future.result(5)`` does.
+"""Replay the timeouts of a thread pool's futures, which leave their steps running.
 
-The step stores its result later. If the next run got that result at once, it would ship
-the order that this run has undone. So once the task has handled such timeouts, their
-number is stored, and later runs withhold the step's outcome until they have had as
-many. To store a timeout as the step's failure would break a loop that polls the future.
+Such a step stores its result later. If the next run got that result at once, it would
+ship the order that this run has undone. So once the task has handled the timeouts,
+their number is stored, and later runs withhold the step's outcome until they have had
+as many. To store a timeout as the step's failure would break a loop that polls.
+
+Only the future's own timeouts count. Another one might not happen again, and the
+withheld step would then meet a timeout that it never had.
 """
 
 from __future__ import annotations
 
-import asyncio
 import json
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future
+from collections.abc import Callable
 from itertools import pairwise
-from typing import Any, NamedTuple
-from weakref import WeakKeyDictionary, WeakSet
+from typing import NamedTuple
+from weakref import WeakSet
 
 from felixresp.tasks.errors import Retry
 from felixresp.tasks.steps import concurrency
-from felixresp.tasks.steps.concurrency import Caller, current_caller
+from felixresp.tasks.steps.concurrency import Caller, WatchedFuture, current_caller
 from felixresp.tasks.steps.failures import clauses
 from felixresp.tasks.steps.failures.tracker import chain
 from felixresp.tasks.steps.run_state import RunState
@@ -32,43 +33,53 @@ _PAUSE_S = 0.02
 
 class _Record(NamedTuple):
     timeouts: int = 0
-    after_s: float = 0  # From the step's start to the last timeout.
+    after_s: float = 0  # From the call's submission to the last timeout.
 
 
-class _Step:
-    """A parallel step, and its timeouts in this run."""
+class PoolStep:
+    """A step in a thread pool, and its timeouts in this run."""
 
     def __init__(self, name: str, callers: list[Caller]) -> None:
         self.name = name
         self.field = f"timeouts:{name}"
         self.callers = callers  # Its own, then the one that started that, and so on.
-        self.began = time.monotonic()
+        self.submitted_at = concurrency.first_submission(callers)
         self.record = _Record()
         self.wake = threading.Event()  # For the thread that withholds the outcome.
         self.error: BaseException | None = None  # Of the latest timeout.
         self.handler: clauses.Clause | None = None
         self.seen_by: WeakSet[Caller] = WeakSet()
-        self._awaited_at = 0  # The index of the caller that took too long.
+        self._late_at = 0  # The index of the caller whose future has timed out.
 
-    def time_out(self, awaited_at: int, error: BaseException | None) -> None:
-        after_s = round(time.monotonic() - self.began, 3)
-        self.record = _Record(self.record.timeouts + 1, after_s)
+    @property
+    def futures(self) -> list[WatchedFuture | None]:
+        return [concurrency.future_of(caller) for caller in self.callers[:-1]]
+
+    @property
+    def timeouts(self) -> int:
+        """Also count those before the step began, since a replay has another pace."""
+        return sum(future.timeouts for future in self.futures if future)
+
+    def time_out(self, late_at: int, error: BaseException | None) -> None:
+        after_s = round(time.monotonic() - self.submitted_at, 3)
+        self.record = _Record(self.timeouts, after_s)
         self.error = error
-        self.seen_by.add(self.callers[awaited_at + 1])
-        self._awaited_at = awaited_at
+        self.seen_by.add(self.callers[late_at + 1])
+        self._late_at = late_at
         self.wake.set()
 
     def is_known_to(self, caller: Caller) -> bool:
         """Tell whether the caller's path may depend on the timeout."""
         return caller in self.seen_by or any(
             above is caller and concurrency.is_joined(below)
-            for below, above in pairwise(self.callers[self._awaited_at + 1 :])
+            for below, above in pairwise(self.callers[self._late_at + 1 :])
         )
 
-    @property
-    def is_retrieved(self) -> bool:
-        """Tell whether the task has got the outcome after all."""
-        return concurrency.is_retrieved(self.callers[self._awaited_at])
+    def was_only_polled(self) -> bool:
+        """Tell whether a loop has got the outcome. Its replay need not take as long."""
+        is_in_handler = any(error is self.error for error in chain(sys.exception()))
+        is_retrieved = concurrency.is_retrieved(self.callers[self._late_at])
+        return self.record.timeouts > 1 and is_retrieved and not is_in_handler
 
 
 class StepTimeouts:
@@ -78,63 +89,50 @@ class StepTimeouts:
     """
 
     def __init__(self, state: RunState, goes_on: Callable[[], bool]) -> None:
-        self.running: set[_Step] = set()
-        self.unstored: set[_Step] = set()
-        self.handled: set[_Step] = set()
-        self._unhandled: set[_Step] = set()
+        self.unstored: set[PoolStep] = set()
+        self.handled: set[PoolStep] = set()
+        self._unhandled: set[PoolStep] = set()
+        self._running: set[PoolStep] = set()
         self._state = state
         self._goes_on = goes_on  # Whether the task may still begin steps.
         self._lock = threading.Lock()
         self._writing = threading.Lock()
-        # Each caller's latest TimeoutError, and when that was first noted.
-        self._latest: WeakKeyDictionary[Caller, tuple[BaseException | None, float]]
-        self._latest = WeakKeyDictionary()
 
-    # --- a parallel step
+    # --- the step
 
-    def watch(self, name: str, callers: list[Caller]) -> Watch:
-        return Watch(self, _Step(name, callers))
+    def enter(self, name: str, callers: list[Caller]) -> PoolStep:
+        step = PoolStep(name, callers)
+        self._running.add(step)
+        return step
 
-    def until_timed_out(self, step: _Step) -> Iterator[float]:
-        """Yield times to sleep until the step has timed out as often as before."""
+    def leave(self, step: PoolStep) -> None:
+        """Wait until the step has timed out as often as in an earlier run."""
         stored = self._stored(step)
-        deadline = step.began + stored.after_s + _PATIENCE_S
-        with self._state.asking():  # The task's timeout is for new work.
-            while step.record.timeouts < stored.timeouts:
-                if time.monotonic() > deadline or not self._goes_on():
-                    return
-                yield _PAUSE_S
+        deadline = step.submitted_at + stored.after_s + _PATIENCE_S
+        try:
+            with self._state.asking():  # The task's timeout is for new work.
+                while step.timeouts < stored.timeouts:
+                    if time.monotonic() > deadline or not self._goes_on():
+                        return
+                    step.wake.wait(_PAUSE_S)
+                    step.wake.clear()
+        finally:
+            self._running.remove(step)
 
-    def _stored(self, step: _Step) -> _Record:
+    def _stored(self, step: PoolStep) -> _Record:
         memory = self._state.memory
         text = memory.fields.get(step.field) if memory else None
         return _Record(*json.loads(text)) if text else _Record()
 
     # --- the code that waits for it
 
-    def note_future(self, future: Future[Any], error: TimeoutError | None) -> None:
-        """Count a timeout for the steps of one call in a pool."""
+    def note(self, future: WatchedFuture, error: BaseException | None) -> None:
+        """Count a timeout for the steps that the future's call is running."""
         with self._lock:
-            self._latest[current_caller()] = error, time.monotonic()
-            for step in self.running.copy():
-                futures = [concurrency.future_of(caller) for caller in step.callers]
-                if future in futures[:-1]:
+            future.timeouts += 1
+            for step in self._running.copy() if future.running() else ():
+                if future in (futures := step.futures):
                     step.time_out(futures.index(future), error)
-                    self._unhandled.add(step)
-
-    def note_error(self, error: TimeoutError) -> None:
-        """Count a timeout for all steps that the calling code has started, since the
-        error does not say which it was waiting for."""
-        caller = current_caller()
-        with self._lock:
-            latest, raised_at = self._latest.get(caller, (None, 0))
-            if latest is not error:
-                raised_at = time.monotonic()
-                self._latest[caller] = error, raised_at
-            for step in self.running.copy():
-                is_new = step.error is not error and step.began < raised_at
-                if is_new and caller in step.callers[1:]:
-                    step.time_out(step.callers.index(caller) - 1, error)
                     self._unhandled.add(step)
 
     def started(self, caller: Caller) -> None:
@@ -148,13 +146,12 @@ class StepTimeouts:
         with self._lock:
             for step in self._seen():
                 self._unhandled.remove(step)
-                is_in_handler = any(step.error is one for one in chain(sys.exception()))
-                if is_in_handler or not step.is_retrieved:
+                if not step.was_only_polled():
                     self.handled.add(step)
                     if step.record.timeouts > self._stored(step).timeouts:
                         self.unstored.add(step)
 
-    def _seen(self) -> list[_Step]:
+    def _seen(self) -> list[PoolStep]:
         """Return the unhandled steps whose timeouts the calling code acts on."""
         caller, current = current_caller(), sys.exception()
         seen = [step for step in self._unhandled if step.is_known_to(caller)]
@@ -164,7 +161,7 @@ class StepTimeouts:
             return []
         for step in seen:
             step.handler = clauses.clause_handling(current)
-            if isinstance(current, TimeoutError):
+            if isinstance(current, TimeoutError):  # A cancel comes without its error.
                 step.error = step.error or current
         return seen
 
@@ -184,7 +181,8 @@ class StepTimeouts:
     def forget_for_retry(self, retry: Retry) -> None:
         """Forget the timeouts that the Retry's own clause has handled."""
         own = clauses.clause_raising(retry)
-        if fields := [one.field for one in self.handled.copy() if one.handler == own]:
+        fields = [step.field for step in self.handled.copy() if step.handler == own]
+        if own and fields:
             with self._state.using(despite_end=True) as memory:
                 memory.write(("HDEL", memory.key, *fields))
 
@@ -195,39 +193,3 @@ class StepTimeouts:
             causes.append(error.__context__)
         steps = (step for step in self.handled.copy() if step.error)
         return next((step.name for step in steps if step.error in causes), "")
-
-
-class Watch:
-    """Surrounds a parallel step, and withholds its outcome in a replay."""
-
-    def __init__(self, timeouts: StepTimeouts, step: _Step) -> None:
-        self._timeouts = timeouts
-        self._step = step
-
-    def __enter__(self) -> None:
-        self._timeouts.running.add(self._step)
-
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        try:
-            if not concurrency.is_in_event_loop():  # That would block the timeout.
-                for pause_s in self._pauses(error):
-                    self._step.wake.wait(pause_s)
-                    self._step.wake.clear()
-        finally:
-            self._timeouts.running.remove(self._step)
-
-    async def __aenter__(self) -> None:
-        self.__enter__()
-
-    async def __aexit__(
-        self, _: object, error: BaseException | None, __: object
-    ) -> None:
-        try:
-            for pause_s in self._pauses(error):
-                await asyncio.sleep(pause_s)
-        finally:
-            self._timeouts.running.remove(self._step)
-
-    def _pauses(self, error: BaseException | None) -> Iterable[float]:
-        has_outcome = isinstance(error, Exception | None)
-        return self._timeouts.until_timed_out(self._step) if has_outcome else ()
