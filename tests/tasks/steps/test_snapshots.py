@@ -1,6 +1,7 @@
 """A handler reads the same from an exception's objects in a replay, or is refused."""
 
 import io
+import json
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field
 from http.client import parse_headers
@@ -16,6 +17,7 @@ from sentry_sdk.utils import event_from_exception
 from yarl import URL as YARL
 
 from felixresp.tasks import StepError, current_job
+from felixresp.tasks.steps.failures.reading import exception_of
 from felixresp.tasks.steps.failures.writing import failure_record
 from tests.tasks.steps.test_failure_records import Refused, replayed
 
@@ -182,6 +184,31 @@ def test_fields_are_kept_unless_they_are_hidden():
     card = again.detail.reason.card
     assert (asdict(card), repr(card)) == ({"brand": "visa"}, "Card(brand='visa')")
     assert "secret" not in failure_record(error)
+
+
+@dataclass
+class Webhook:
+    method: str
+    url: str
+
+
+class WebhookRow:
+    _meta = None
+
+    def __init__(self):
+        self.id, self.method, self.url, self.headers = 7, "POST", URL, {}
+
+    @property
+    def pk(self):
+        return self.id
+
+
+def test_a_webhook_is_not_taken_for_a_request():
+    hook = Webhook("POST", URL)
+    record = failure_record(Refused(detail=[hook, WebhookRow()]), ["pk"])
+    again, row = exception_of("pay", json.loads(record)).detail
+
+    assert (str(again), row.pk) == (str(hook), 7)
 
 
 class Account:

@@ -38,6 +38,6 @@ def check_not_expired(memory: Memory, last_reason: str) -> None:
 
 def _has_failures(memory: Memory) -> bool:
     return any(
-        (field.startswith("step:") and is_error(text)) or field.startswith("timeouts:")
+        field.startswith("step:") and is_error(text)
         for field, text in memory.fields.copy().items()
     )

@@ -82,8 +82,7 @@ def texts(value: object, *, is_whole: bool) -> dict[str, str]:
     """Return ``str`` and ``repr``, if they show no more than the stored fields do."""
     kind = value.__class__
     has_fields = dataclasses.is_dataclass(kind) or issubclass(kind, BaseModel)
-    shows_fields = is_whole and has_fields and not _is_request(value)
-    if not (shows_fields or _is_response(kind) or _is_url(kind)):
+    if not ((is_whole and has_fields) or _is_response(kind) or _is_url(kind)):
         return {}
     both = {"__str__": str(value), "__repr__": repr(value)}
     return {method: text for method, text in both.items() if len(text) <= _TEXT_MAX}
@@ -146,8 +145,10 @@ def _is_response(kind: type) -> bool:
 
 def _is_request(value: object) -> bool:
     """Tell whether this is an HTTP request, whose headers and body may be secret."""
-    has = partial(getattr_static, value, default=None)
-    return has("method") is not None and has("url") is not None
+    kind = type(value)
+    is_row = hasattr(kind, "_meta") or hasattr(kind, "__table__")  # Django, SQLAlchemy.
+    found = (getattr_static(value, name, None) for name in ("method", "url", "headers"))
+    return not is_row and all(attribute is not None for attribute in found)
 
 
 def _is_url(kind: type) -> bool:
