@@ -85,6 +85,7 @@ def test_what_is_not_there_is_told(client: Redis, call: Calls) -> None:
     assert "there is no queue *\\x1b: see " in call("explain", "*\x1b").stderr
     unknown = call("explain", "mail", "nobody").stderr
     assert "no group or job nobody" in unknown
+    assert "the job may be finished" in unknown
     assert "felixresp find nobody" in unknown
 
 

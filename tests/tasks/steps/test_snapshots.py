@@ -262,6 +262,20 @@ def test_an_object_keeps_what_the_code_names(app, worker, shop, queues, has_clau
     assert seen == [("b", "Acme", 2)] * 2
 
 
+def test_an_object_keeps_what_only_its_handler_names(run, shop):
+    def flow(shop):  # The task's own function only calls this one.
+        try:
+            shop.do("charge")
+        except Refused as error:
+            shop.do("release")
+            seen.append(error.detail.sku)
+        current_job().sleep("pause", 60)
+
+    seen, shop.error = [], Refused(detail=Item("a"))
+
+    assert (run(flow), seen) == (["done"], ["a", "a"])
+
+
 def test_sentry_can_report_the_exception():
     event, _ = event_from_exception(replayed(Refused(detail=Account())))
 
