@@ -73,6 +73,32 @@ def test_an_attribute_that_was_not_kept_is_named(detail):
         _ = again.detail
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_same_list", [True, False])
+def test_errors_that_refer_to_each_other_take_bounded_work(is_same_list):
+    class Line(Exception):
+        def __str__(self):
+            visits.append(self)
+            if len(visits) > 20_000:
+                pytest.fail("the work is not bounded", pytrace=False)
+            return "bad line"
+
+        def __bool__(self):  # A snapshot asks for this instead.
+            return bool(str(self))
+
+    visits, lines = [], [Line() for _ in range(100)]
+    for line in lines:
+        line.batch, line.sku = lines if is_same_list else lines.copy(), "a"
+    error = Refused(detail=lines)
+    error.code = 402
+
+    again = replayed(error)
+
+    assert again.code == 402
+    if is_same_list:
+        assert [line.sku for line in again.detail] == ["a"] * 100
+
+
 def test_an_http_error_keeps_its_code():
     with HTTPError("http://bank/", 402, "Pay", {}, io.BytesIO()) as error:
         again = replayed(error)

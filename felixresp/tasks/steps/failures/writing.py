@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -24,6 +24,10 @@ from felixresp.worker.failures import Failure
 _TEXT_MAX = 64 * 1024  # Characters of the message, and of all attributes together.
 _TRACE_MAX = 2000
 _DEPTH_MAX = 10
+# The members of collections that one record may visit. A size is known only after
+# writing, whose work grows exponentially if objects refer to each other.
+_WORK_MAX = 100_000
+_OBJECT_WORK = 10  # An object counts as ten members.
 COLLECTIONS = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 
 
@@ -74,6 +78,20 @@ class _Room:
 class _Writer:
     def __init__(self, named: Collection[str]) -> None:
         self._named = named
+        self._work_left = _WORK_MAX
+        self._path: set[int] = set()  # The IDs of the objects that are being written.
+
+    @contextmanager
+    def _visiting(self, value: object, work: int) -> Iterator[None]:
+        """Raises ValueError for a cycle or too much work, which loses the attribute."""
+        if id(value) in self._path or work > self._work_left:
+            raise ValueError(work)
+        self._work_left -= work
+        self._path.add(id(value))
+        try:
+            yield
+        finally:
+            self._path.remove(id(value))
 
     def exception(self, error: Exception, depth: int) -> dict[str, Any]:
         attributes = dict(_attributes(error))
@@ -112,12 +130,14 @@ class _Writer:
 
     def _snapshot(self, value: Any, depth: int) -> dict[str, Any]:
         if depth > 0 and type(value) in (list, tuple, dict):
-            return self._collection(value, depth - 1)
+            with self._visiting(value, len(value)):
+                return self._collection(value, depth - 1)
         if depth == _DEPTH_MAX and (headers := snapshots.describe_headers(value)):
             return headers  # Deeper ones may be a client's, with its credentials.
-        description = snapshots.describe(value)
-        fields = dict(snapshots.fields(value, self._named)) if depth > 0 else {}
-        written = self._attributes(fields, depth - 4, _Room(snapshots.ROOM))
+        with self._visiting(value, _OBJECT_WORK):
+            description = snapshots.describe(value)
+            fields = dict(snapshots.fields(value, self._named)) if depth > 0 else {}
+            written = self._attributes(fields, depth - 4, _Room(snapshots.ROOM))
         is_whole = bool(fields) and not written["lost"]
         return description | written | snapshots.texts(value, is_whole=is_whole)
 
@@ -147,14 +167,17 @@ class _Writer:
         if isinstance(value, Enum):
             return "enum", (names_of(kind, Enum), self._plain(value.value, depth))
         if depth > 0 and isinstance(value, Exception):
-            return "exception", self.exception(value, depth - 2)
+            with self._visiting(value, _OBJECT_WORK):
+                return "exception", self.exception(value, depth - 2)
         if depth > 0 and kind in (dict, OrderedDict):
-            pairs = value.items()
-            return "dict", [
-                [self._plain(one, depth - 1) for one in two] for two in pairs
-            ]
+            with self._visiting(value, len(value)):
+                return "dict", [
+                    [self._plain(one, depth - 1) for one in pair]
+                    for pair in value.items()
+                ]
         if depth > 0 and kind in COLLECTIONS.values():
-            return kind.__name__, [self._plain(one, depth - 1) for one in value]
+            with self._visiting(value, len(value)):
+                return kind.__name__, [self._plain(one, depth - 1) for one in value]
         raise TypeError(kind)
 
 
