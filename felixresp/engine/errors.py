@@ -61,3 +61,10 @@ class NotResident(Exception):
         self.value = value
         self.nodes = nodes
         self.groups = groups
+
+
+class UnknownTag(ValueError):
+    """Stored data names a kind, type or operation that this release does not have."""
+
+    def __init__(self, tag: object, what: str) -> None:
+        super().__init__(f"{what} {tag!r} is unknown to this felixresp")

@@ -47,6 +47,7 @@ from felixresp.shard_map import OwnShard
 from felixresp.storage.base import (
     Corrupt,
     Failure,
+    LaterRelease,
     Misplaced,
     NoAnswer,
     Recovered,
@@ -367,7 +368,7 @@ class Dataset:
         """Read a deferred part of a reply and release it, even on Unreadable."""
         try:
             if ahead := [node for node in part.ahead if not node.resident]:
-                with suppress(Corrupt):  # Its own slice reports a damaged node.
+                with suppress(Corrupt, LaterRelease):  # Its own slice reports that.
                     self._read(part.value, ahead)
             if not part.node.resident:
                 self._read(part.value, [part.node])
@@ -376,8 +377,8 @@ class Dataset:
             self._drop_damaged(part.value, damage)
             self.take_changes(self._clock.now_ms())
             raise
-        except Corrupt as damage:
-            log_line(str(damage), "error")
+        except (Corrupt, LaterRelease) as error:
+            log_line(str(error), "error")
             raise
         finally:
             part.release()

@@ -61,6 +61,18 @@ class Unreadable(Corrupt):
         self.node = node
 
 
+class LaterRelease(StoreError):
+    """Data with a right checksum that this release cannot read. It is not damage, so
+    nothing may drop or repair it."""
+
+    def __init__(self, place: str, unknown: str) -> None:
+        super().__init__(
+            f"{place} may be from a later release: {unknown}; use the release that"
+            " wrote it"
+        )
+        self.unknown = unknown
+
+
 class NoAnswer(StoreError):
     """The store is temporarily unreachable; nothing is lost."""
 
@@ -157,7 +169,7 @@ class Store(Protocol):
     def open(self, keyspace: Keyspace) -> Recovered:
         """Lock the store and bring ``keyspace`` to its last durable state.
 
-        Raises Locked, Corrupt or StoreError.
+        Raises Locked, Corrupt, LaterRelease or StoreError.
         """
         ...
 

@@ -11,14 +11,14 @@ from felixresp.engine.evictable import Evictable
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.value import Value
 from felixresp.storage.base import Recovered
-from felixresp.storage.formats.codec import Decoder, Undecodable
+from felixresp.storage.formats.codec import Decoder, Undecodable, UnknownChange
 from felixresp.system.out_of_memory import lacks_memory
 
 _GARBAGE_MAX = 20_000  # Objects in cycles that may wait for a collection.
 
 
 class Damaged(Exception):
-    """The changes cannot be decoded, or do not match the keyspace."""
+    """The changes do not match the keyspace."""
 
 
 class Replay:
@@ -35,7 +35,7 @@ class Replay:
         self._collected = keyspace.ledger.garbage
 
     def apply(self, data: bytes) -> None:
-        """Apply the changes of one commit. Raises Damaged."""
+        """Apply the changes of one commit. Raises Damaged, UnknownChange."""
         if self._decoder is None:
             self._decoder = Decoder(self._keyspace)
         self.redo(self._decoder.changes(data))
@@ -73,6 +73,8 @@ class Replay:
                         self._read(missing.value, missing.nodes)
                 if applied is not None:
                     applied.append(change)
+        except UnknownChange:
+            raise
         except Undecodable as exc:
             if lacks_memory(exc):
                 raise MemoryError from exc

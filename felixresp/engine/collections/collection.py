@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import ClassVar, Final
 
+from felixresp.engine.errors import UnknownTag
 from felixresp.engine.ledger import Ledger
 from felixresp.engine.value import TEXT_BYTES, Value
 
@@ -24,6 +25,7 @@ class Collection(Value):
     """A value that changes by ``Edited``, and whose key goes when it is empty."""
 
     TAG: ClassVar[int]  # Its type in the journal. In records and DUMP it is one higher.
+    LAST_OP: ClassVar[int]  # Its operations are numbered from 1.
     __slots__ = ("noted_bytes",)
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
@@ -36,6 +38,11 @@ class Collection(Value):
     def apply(self, op: int, words: list[bytes]) -> int:
         """Apply an edit, live or in recovery. Return a count for the reply."""
         raise NotImplementedError
+
+    def require_op(self, op: int) -> None:
+        """Check a stored edit: ``apply`` would take an unknown one for another."""
+        if not 0 < op <= self.LAST_OP:
+            raise UnknownTag(op, "operation")
 
     def release(self) -> None:
         """Let go of the contents, as the key was removed.

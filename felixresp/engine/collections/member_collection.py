@@ -14,7 +14,14 @@ from felixresp.engine.collections.collection import (
     CollectionSnapshot,
     packed_bytes,
 )
-from felixresp.engine.collections.deltas import BODY, LOGGED, PUT, REMOVED, DeltaLog
+from felixresp.engine.collections.deltas import (
+    BODY,
+    LOGGED,
+    PUT,
+    REMOVE,
+    REMOVED,
+    DeltaLog,
+)
 from felixresp.engine.collections.members import Members, Page
 from felixresp.engine.collections.words import (
     Edit,
@@ -23,7 +30,7 @@ from felixresp.engine.collections.words import (
     unpack_edit,
     unpack_words,
 )
-from felixresp.engine.errors import BadPayload, TooLarge
+from felixresp.engine.errors import BadPayload, TooLarge, UnknownTag
 from felixresp.engine.ledger import Ledger
 from felixresp.engine.value import SLOT_BYTES, TEXT_BYTES
 
@@ -38,6 +45,7 @@ class MemberCollection(Collection):
     """A subclass defines ``apply`` with PUT and REMOVE, by ``put`` and ``remove``."""
 
     SMALL_MAX: ClassVar[int] = 128  # As many members as Redis keeps in a listpack.
+    LAST_OP: ClassVar[int] = REMOVE
     WORDS: ClassVar[int] = 2  # For each member in a PUT.
     __slots__ = ("_log", "_members", "_packed")
 
@@ -189,6 +197,8 @@ class MemberCollection(Collection):
         return CollectionSnapshot(self, _PACKED + self._packed_words())
 
     def load(self, body: bytes) -> None:
+        if body[0] > LOGGED:
+            raise UnknownTag(body[0], "collection encoding")
         if body[0] != LOGGED:
             self._packed = body[1:]
             return
@@ -210,6 +220,7 @@ class MemberCollection(Collection):
         at = 0
         while at < len(data):
             op, words, at = unpack_edit(data, at)
+            self.require_op(op)
             self.apply(op, words)
 
     def loaded(self) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from felixresp.config import Settings, Value
+from felixresp.config import InvalidSetting, Settings, Value
 
 _NO_LIMIT: Final = 2**62 - 1  # The largest int that mypyc keeps unboxed.
 _COPIES_MAX: Final = 1000
@@ -83,7 +83,10 @@ def settings_for(server: Settings, own: Mapping[str, str], mode: Mode) -> Settin
         return cached
     settings = server.copy()
     for name, text in own.items():
-        settings.set(f"group-{name}", text)
+        try:
+            settings.set(f"group-{name}", text)
+        except (KeyError, InvalidSetting):  # A later release has stored it.
+            settings.unknown.append(f"{name} {text}")
     for attribute, value in mode.lifted.items():
         setattr(settings, attribute, value)
     if len(server.copies) >= _COPIES_MAX:

@@ -24,6 +24,7 @@ from felixresp.engine.collections.types import COLLECTION_TYPES
 from felixresp.engine.errors import BadPayload, NotResident, TooLarge
 from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.groups.dlq.limit import plan_sweep
+from felixresp.engine.groups.stored.restoring import log_unknown_settings
 from felixresp.engine.ids import format_id
 from felixresp.engine.payload.groups import (
     GROUPS_MAX,
@@ -112,8 +113,8 @@ def read_value(
     The value gets ``number``, and its groups the following numbers. Raises BadPayload.
     """
     reader = Reader(payload, 0, len(payload) - _CHECK_BYTES)
-    _, _, tag = reader.read(_HEAD)
-    if tag not in _READERS:
+    _, version, tag = reader.read(_HEAD)
+    if version != VERSION or tag not in _READERS:
         raise BadPayload
     cls, read = _READERS[tag]
     value = cls(ledger, number, db, key)
@@ -448,3 +449,4 @@ def _put(
             group.activity.positioned_ms = now_ms
             begin_sweeps(group, now_ms)
             plan_sweep(group, now_ms)
+            log_unknown_settings(group)

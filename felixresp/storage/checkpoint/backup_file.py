@@ -23,6 +23,7 @@ from felixresp.storage.checkpoint.image import (
     Rows,
     open_for_copy,
     open_record,
+    refuse_unknown_tables,
 )
 from felixresp.storage.checkpoint.missing_payloads import (
     MissingPayload,
@@ -167,9 +168,10 @@ class BackupFile:
             msg = f"{self._path} is no backup of felixresp"
             raise StoreError(msg)
         refuse_unknown(head[-1], VERSION, str(self._path))
-        count, inventory = 0, PayloadInventory()
+        count, inventory, tables = 0, PayloadInventory(), set()
         for record in self._records(file, ""):
             count += 1
+            tables.add(record.table)
             if record.table == "state":
                 location = str(self._path)
                 state = open_record(location, record.key, record.data)
@@ -182,6 +184,7 @@ class BackupFile:
             raise self._damaged(end_at)
         if file.read(1):
             raise self._damaged(end_at + _END.size)
+        refuse_unknown_tables(str(self._path), tables)
         self.missing = inventory.missing()
 
     def _records(self, file: BinaryIO, table: str) -> Iterator[_Record]:

@@ -9,11 +9,12 @@ from __future__ import annotations
 import heapq
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
+from contextlib import contextmanager
 from itertools import groupby, islice
 from typing import Protocol, TypeVar
 
 from felixresp.engine.collections.collection import Collection, CollectionSnapshot
-from felixresp.engine.errors import BadPayload
+from felixresp.engine.errors import BadPayload, UnknownTag
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stored.eviction import mark_resident
@@ -43,10 +44,10 @@ from felixresp.engine.streams.snapshots import (
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.unique import UniqueValues
 from felixresp.engine.unconfirmed_pops import PopsSnapshot
-from felixresp.storage.base import Corrupt, Unreadable
+from felixresp.storage.base import Corrupt, LaterRelease, Unreadable
 from felixresp.storage.checkpoint.value_rows import load_values
 from felixresp.storage.formats import records, schedule_codec, window_codec
-from felixresp.storage.formats.frames import refuse_unknown
+from felixresp.storage.formats.fields import describe_unknown
 from felixresp.storage.formats.pop_codec import decode_pop, encode_pop
 from felixresp.storage.formats.records import ValueSnapshot
 from felixresp.storage.formats.script_codec import decode_script, encode_script
@@ -94,6 +95,12 @@ def names_under(prefix: bytes) -> Sequence[str]:
     return (*_STREAM_TABLES, *_COLLECTION_TABLES) if len(prefix) == 8 else _GROUP_TABLES
 
 
+def refuse_unknown_tables(place: str, names: Iterable[str]) -> None:
+    """Check the tables that have records. A copy would drop those of an unknown one."""
+    if unknown := set(names).difference(NAMES):
+        raise LaterRelease(place, str(UnknownTag(min(unknown), "table")))
+
+
 class WriteFailed(Exception):
     """The transaction was not committed, or PostgreSQL did not confirm it.
 
@@ -136,6 +143,25 @@ class Reader:
         self.key = key
         return open_record(self.place, key, data)
 
+    @contextmanager
+    def decoding(self) -> Iterator[None]:
+        """A verified record that cannot be decoded was written that way."""
+        try:
+            yield
+        except (struct.error, BadPayload, LookupError, TypeError, ValueError) as exc:
+            place = _place_of(self.place, self.key)
+            raise LaterRelease(place, describe_unknown(exc)) from exc
+
+    @contextmanager
+    def joining(self) -> Iterator[None]:
+        """Records that do not fit each other are damage: one is lost or outdated."""
+        try:
+            yield
+        except UnknownTag:
+            raise
+        except (LookupError, ValueError) as exc:
+            raise records.damaged(self.place, self.key) from exc
+
     def prefetch(self, names: Iterable[str], prefix: bytes) -> Reader:
         """Fetch the rows now, so that reading them cannot time out halfway."""
         rows = {name: list(self.fetch(name, prefix)) for name in names}
@@ -151,9 +177,12 @@ def open_record(place: str, key: bytes, data: bytes) -> bytes:
     if not data or not records.checksum_ok(key, data):
         raise records.damaged(place, key)
     if not records.is_known(data[0]):
-        where = f"{place}, key {key.hex()}"
-        refuse_unknown(data[0], records.RECORD_VERSION, where, records.OLDEST_VERSION)
+        records.require_known(data[0], _place_of(place, key))
     return data[: -records.CHECK_BYTES]
+
+
+def _place_of(place: str, key: bytes) -> str:
+    return f"{place}, key {key.hex()}"
 
 
 def open_for_copy(place: str, name: str, key: bytes, data: bytes) -> bytes | None:
@@ -173,9 +202,9 @@ def open_for_copy(place: str, name: str, key: bytes, data: bytes) -> bytes | Non
 def load(reader: Reader, keyspace: Keyspace) -> None:
     """Load everything but node payloads into the keyspace.
 
-    Raises Corrupt, or StoreError for an unknown version.
+    Raises Corrupt, LaterRelease.
     """
-    try:
+    with reader.decoding():
         streams: dict[bytes, Stream] = {}
         collections: dict[bytes, Collection] = {}
         rows = reader.fetch("values", b"")
@@ -184,7 +213,8 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
                 streams[key] = value
             elif isinstance(value, Collection):
                 collections[key] = value
-        _load_collections(reader, collections)
+        with reader.joining():
+            _load_collections(reader, collections)
         for collection in collections.values():
             keyspace.recount(collection)
         _load_pops(reader, keyspace)
@@ -197,8 +227,6 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
         groups = _load_groups(reader, streams)
         _load_windows(reader, groups, -keyspace.ledger.wall_ahead_ms)
         _fill_groups(reader, groups, b"", -keyspace.ledger.wall_ahead_ms)
-    except (struct.error, BadPayload, LookupError, TypeError, ValueError) as exc:
-        raise records.damaged(reader.place, reader.key) from exc
 
 
 def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
@@ -236,10 +264,12 @@ def load_node(
     node: Evictable,
     cache: NodeCache,
 ) -> None:
-    """Load a node's payload and index from its record. Raises Unreadable."""
+    """Load a node's payload and index. Raises Unreadable, LaterRelease."""
     try:
         if data is None or not records.checksum_ok(key, data):
             raise ValueError
+        if not records.is_known(data[0]):
+            records.require_known(data[0], _place_of(place, key))
         payload, index = records.decode_payload(node, data)
     except ValueError:
         raise Unreadable(records.describe_damage(place, key), node) from None
@@ -318,9 +348,10 @@ def _load_groups(reader: Reader, streams: dict[bytes, Stream]) -> dict[bytes, Gr
             number = int.from_bytes(key[8:], "big")
             group = records.decode_group(stream, number, data)
             stream.groups[group.name] = groups[key] = group
-    for key, data in reader.rows("masks"):
-        if (owner := groups.get(key[:16])) is not None:
-            restore_mask(owner, *records.decode_mask(key[16:], data))
+    with reader.joining():
+        for key, data in reader.rows("masks"):
+            if (owner := groups.get(key[:16])) is not None:
+                restore_mask(owner, *records.decode_mask(key[16:], data))
     return groups
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 from zlib import crc32
 
+from felixresp.engine.errors import UnknownTag
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.value import Value
 from felixresp.storage.formats import records
@@ -50,7 +51,10 @@ def load_values(
 
 def decode_value(keyspace: Keyspace, key: bytes, data: bytes) -> Value:
     _, tag, db, expires, expire_ms, length = _UNPACK_HEAD(data)
-    cls, read = _READERS[tag]
+    try:
+        cls, read = _READERS[tag]
+    except KeyError:
+        raise UnknownTag(tag, "type") from None
     if len(key) != 8 or db >= len(keyspace.databases):
         raise ValueError(key)
     number: i64 = 0

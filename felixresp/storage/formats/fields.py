@@ -24,6 +24,7 @@ from felixresp.engine.changes import (
     Repeated,
     Thinned,
 )
+from felixresp.engine.errors import UnknownTag
 from felixresp.engine.groups.consumers.handouts import Consumer, Member
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
@@ -155,3 +156,10 @@ def clamp_time(unix_ms: int) -> int:
     if unix_ms >> 60 == 0:  # The limits are no small ints under mypyc.
         return unix_ms
     return min(max(unix_ms, _TIME_MIN), _TIME_MAX)
+
+
+def describe_unknown(error: Exception) -> str:
+    """Say why data with a right checksum could not be decoded."""
+    if isinstance(error, UnknownTag):
+        return str(error)
+    return "its checksum is right, but its format is unknown to this felixresp"

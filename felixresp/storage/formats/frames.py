@@ -16,7 +16,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 from zlib import crc32
 
-from felixresp.storage.base import Corrupt, StoreError
+from felixresp.storage.base import Corrupt, LaterRelease, StoreError
 
 SEGMENT_VERSION = 1
 FRAME_VERSION = 4  # Also covers the encoding of changes; see codec.py.
@@ -89,10 +89,13 @@ def read_salt(data: mmap, path: Path, number: int) -> bytes:
 
 def refuse_unknown(version: int, known: int, location: str, oldest: int = 1) -> None:
     if not oldest <= version <= known:
-        msg = (
-            f"{location}: format version {version} is unknown to this felixresp,"
-            f" which reads version {known}; use the release that wrote it"
+        unknown = (
+            f"format version {version} is unknown to this felixresp, which reads"
+            f" version {known}"
         )
+        if version > known:
+            raise LaterRelease(location, unknown)
+        msg = f"{location}: {unknown}; use the release that wrote it"
         raise StoreError(msg)
 
 

@@ -34,9 +34,11 @@ from felixresp.engine.changes import (
     Tally,
     WindowsShifted,
 )
+from felixresp.engine.errors import UnknownTag
 from felixresp.engine.groups.consumers.handouts import Consumer
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter, intern_reason
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.modes import MODES
 from felixresp.engine.ids import EntryID
 from felixresp.engine.payload.packing import pack_id, unpack_id
 from felixresp.storage.formats.fields import (
@@ -207,6 +209,9 @@ def decode_settings(data: bytes, at: int, count: int) -> tuple[dict[str, str], i
         lengths = _SETTING.unpack_from(data, at)
         texts, at = read_texts(data, at + _SETTING.size, lengths)
         name, value = [text.decode(errors="surrogateescape") for text in texts]
+        # Unlike other settings, the mode decides what the group's changes mean.
+        if name == "mode" and value not in MODES:
+            raise UnknownTag(value, "group mode")
         settings[name] = value
     return settings, at
 

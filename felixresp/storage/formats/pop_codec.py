@@ -34,6 +34,7 @@ def _read_pop(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     if not isinstance(target, Collection):
         raise TypeError(of_target)
     op, words, end = unpack_edit(data, at + _POP_START.size)
+    target.require_op(op)
     return UnconfirmedPop(target, number, op, words), end
 
 
@@ -68,5 +69,6 @@ def decode_pop(ledger: Ledger, number: int, data: bytes) -> UnconfirmedPop:
     tag, db, expires, expire_ms, op, length = POP_RECORD.unpack_from(data)
     key_end = POP_RECORD.size + length
     target = _TYPES[tag](ledger, 0, db, data[POP_RECORD.size : key_end])
+    target.require_op(op)
     target.expire_ms = expire_ms if expires else None
     return UnconfirmedPop(target, number, op, unpack_words(data[key_end:]))

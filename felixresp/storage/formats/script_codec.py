@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from felixresp.engine.changes import Change, ScriptDropped, ScriptStored
 from felixresp.engine.collections.words import pack_edit, unpack_edit
-from felixresp.engine.scripts import Function, Script
+from felixresp.engine.errors import UnknownTag
+from felixresp.engine.scripts import LIBRARY, Function, Script
 from felixresp.storage.formats.fields import Formats, Targets
 
 
@@ -18,6 +19,8 @@ def encode_script(script: Script) -> bytes:
 
 def decode_script(data: bytes, at: int) -> tuple[Script, int]:
     origin, words, end = unpack_edit(data, at)
+    if origin > LIBRARY:
+        raise UnknownTag(origin, "kind of script")
     functions = [
         Function(name, description if marks[1] else None, marks[0])
         for name, marks, description in zip(

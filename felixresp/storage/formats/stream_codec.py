@@ -22,6 +22,7 @@ from felixresp.engine.changes import (
     Trimmed,
     UniqueSet,
 )
+from felixresp.engine.errors import UnknownTag
 from felixresp.engine.ids import EntryID
 from felixresp.engine.payload.packing import pack_id, unpack_id
 from felixresp.engine.streams.producers import History, Tracked
@@ -143,6 +144,8 @@ def decode_stream_settings(data: bytes, at: int) -> tuple[StreamSettings, int]:
     """Return the settings that start at ``at``, and the end offset."""
     retention, backlog, *lengths = _SETTINGS.unpack_from(data, at)
     (due, unique), end = read_texts(data, at + _SETTINGS.size, lengths)
+    if retention >= len(RETENTIONS):
+        raise UnknownTag(retention, "retention")
     return StreamSettings(due, unique, RETENTIONS[retention], backlog), end
 
 

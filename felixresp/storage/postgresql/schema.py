@@ -108,10 +108,8 @@ async def read_secret(link: Link) -> str:
         refuse_unknown(format_, SHARDED_FORMAT, "the tables in PostgreSQL")
         if format_ == SHARDED_FORMAT and link.address.shard is None:
             raise Sharded(link.address.shown)
-        if version and not records.is_known(version[0]):
-            where = "the checkpoint in PostgreSQL"
-            known, oldest = records.RECORD_VERSION, records.OLDEST_VERSION
-            refuse_unknown(version[0], known, where, oldest)
+        if version:
+            records.require_known(version[0], "the checkpoint in PostgreSQL")
         if complete and format_ < FORMAT and not is_owner:
             msg = (
                 "the tables in PostgreSQL need an upgrade, which only their owner may"

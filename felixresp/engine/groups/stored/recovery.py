@@ -20,6 +20,7 @@ from felixresp.engine.groups.consumers.liveness import renewable_until
 from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.groups.dlq.limit import plan_sweep
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stored.restoring import log_unknown_settings
 from felixresp.engine.ids import EntryID
 from felixresp.engine.ledger import Ledger
 from felixresp.engine.outages import GRACE_MS
@@ -43,6 +44,7 @@ def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
     _resume_windows(group, now_ms)
     begin_sweeps(group, now_ms)
     plan_sweep(group, now_ms)
+    log_unknown_settings(group)
 
 
 def _resume_windows(group: Group, now_ms: int) -> None:

@@ -12,6 +12,8 @@ from felixresp.engine.groups.stored.dirty import all_dirty
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.snapshots import DELAYED, OWED, Claim, PendingRecord
 
+_SHOWN_MAX = 500  # Characters of unknown settings in the log.
+
 
 def restore_group(  # noqa: PLR0913 - the fields of the stored record
     group: Group,
@@ -37,6 +39,16 @@ def restore_group(  # noqa: PLR0913 - the fields of the stored record
     group.passed, group.next_consumer = passed, next_consumer
     group.new_from, group.paused_ms = new_from, paused_ms
     group.changed = False
+
+
+def log_unknown_settings(group: Group) -> None:
+    unknown, ledger = group.settings.unknown, group.ledger
+    if unknown and ledger.group_log.admits(group, "unknown settings"):
+        shown = ", ".join(unknown)[:_SHOWN_MAX]
+        ledger.notices.append(
+            f"{group} has unknown settings, perhaps of a later release, which are kept"
+            f" but not applied: {shown!r}"
+        )
 
 
 def restore_mask(group: Group, first: EntryID, bits: int) -> None:

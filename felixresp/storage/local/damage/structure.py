@@ -19,6 +19,8 @@ from struct import Struct
 from typing import Final
 
 from felixresp.storage.base import Corrupt
+from felixresp.storage.checkpoint.image import refuse_unknown_tables
+from felixresp.storage.formats import records
 from felixresp.storage.local.damage.crash_report import CrashReport
 from felixresp.storage.local.lmdb_pages import (
     BIG,
@@ -56,7 +58,7 @@ class _Fault(Exception):
 def check_structure(database: Path, names: Collection[str], *, whole: bool) -> None:
     """Check the meta pages and the list of tables, and if ``whole``, all trees.
 
-    Raises Corrupt, OSError.
+    Raises Corrupt, LaterRelease, OSError.
     """
     if not database.exists():
         return
@@ -71,7 +73,8 @@ def check_structure(database: Path, names: Collection[str], *, whole: bool) -> N
                 raise BadPage(int(metas[0].is_valid))
             tables = _tables(database, pages, meta)
             _check_metas(pages, meta, tables)
-            _check_names(tables, names)
+            _check_version(database, pages, tables)
+            _check_names(database, tables, names)
             if whole:
                 size = sum(tree.pages + tree.entries for tree in tables.values())
                 in_full = size <= _SMALL or CrashReport(database).has_crash
@@ -127,21 +130,36 @@ def _check_metas(pages: Pages, newer: Meta, tables: dict[bytes, Tree]) -> None:
     if metas[1 - at].commit >= newer.commit - 1:
         return
     # A rollback that was interrupted has written back only one of them.
-    for _, page, nodes in pages.walk(tables.get(STATE, newer.main)):
-        for record in (pages.data(page, node) for node in nodes):
-            if is_save_point(STATE, record) and pages.page(1 - at) in record:
-                return
+    for record in _records(pages, tables.get(STATE, newer.main)):
+        if is_save_point(STATE, record) and pages.page(1 - at) in record:
+            return
     msg = "its meta pages disagree"
     raise _Fault(msg)
 
 
-def _check_names(tables: Collection[bytes], names: Collection[str]) -> None:
+def _check_version(database: Path, pages: Pages, tables: dict[bytes, Tree]) -> None:
+    """Refuse a later version before its tables are judged by this one's rules."""
+    for record in _records(pages, tables[STATE]) if STATE in tables else ():
+        if records.checksum_ok(STATE, record) and not is_save_point(STATE, record):
+            records.require_known(record[0], str(database))
+
+
+def _records(pages: Pages, tree: Tree) -> Iterator[bytes]:
+    for _, page, nodes in pages.walk(tree):
+        yield from (pages.data(page, node) for node in nodes)
+
+
+def _check_names(
+    database: Path, tables: dict[bytes, Tree], names: Collection[str]
+) -> None:
     """Raise if a table was renamed, as it would be created again, empty. An earlier
     release has only fewer tables, and a later one only more."""
-    found = {name.decode("latin-1") for name in tables}
-    if found.difference(names) and (absent := set(names) - found):
+    found = {name.decode("latin-1"): tree for name, tree in tables.items()}
+    unknown = found.keys() - names
+    if unknown and (absent := set(names) - found.keys()):
         msg = f"it lacks the table {min(absent)}"
         raise _Fault(msg)
+    refuse_unknown_tables(str(database), (n for n in unknown if found[n].entries))
 
 
 class _Walk:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from felixresp.storage.base import Corrupt, Locked, StoreError
+from felixresp.engine.errors import UnknownTag
+from felixresp.storage.base import Corrupt, LaterRelease, Locked, StoreError
 from felixresp.storage.checkpoint.image import WriteFailed
+from felixresp.storage.formats.codec import Undecodable, UnknownChange
+from felixresp.storage.formats.fields import describe_unknown
 from felixresp.storage.local.disk import Disk, Lock, lock_holder
 from felixresp.storage.local.repair import files
 from felixresp.storage.local.repair.folder import FolderRepair
@@ -90,7 +94,13 @@ def _prepare(repair: FolderRepair) -> None:
     except WriteFailed as failure:
         msg = f"{failure}; free some space and try again"
         raise StoreError(msg) from None
-    except (Corrupt, *MISFITS) as error:
+    except LaterRelease as later:  # It may name the copy, which is gone by then.
+        raise LaterRelease(str(repair.folder), later.unknown) from later
+    except UnknownChange as unknown:
+        raise LaterRelease(str(repair.folder), str(unknown)) from unknown
+    except (UnknownTag, struct.error) as error:
+        raise LaterRelease(str(repair.folder), describe_unknown(error)) from error
+    except (Corrupt, Undecodable, *MISFITS) as error:
         msg = (
             f"{repair.folder} has records with right checksums that contradict each"
             f" other ({error.__cause__ or error!r}); restore a backup, and report this"

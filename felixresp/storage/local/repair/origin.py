@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from felixresp.storage.base import Corrupt, StoreError
+from felixresp.storage.checkpoint.image import refuse_unknown_tables
 from felixresp.storage.formats.frames import segment_numbers
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.lmdb_pages import MAGIC, BadPage, Pages
@@ -43,8 +44,7 @@ def refuse_foreign(folder: Path, commit: Commit) -> None:
         for _, _, nodes in commit.pages.walk(commit.meta.main):
             names = {node.key for node in nodes} or names
     if names > _OURS:
-        msg = f"{path} has unknown tables; use the release that wrote it"
-        raise StoreError(msg)
+        refuse_unknown_tables(str(path), (n.decode("latin-1") for n in names - _OURS))
     if len(names & _OURS) > len(names) // 2 and (len(names) > 2 or commit.tables):
         return
     if commit.meta.is_valid and _has_counts(commit):

@@ -14,6 +14,7 @@ from felixresp.engine.collections.list_value import CHUNKED, CHUNKED_BODY, ListV
 from felixresp.engine.collections.set_value import SetValue
 from felixresp.engine.collections.sorted_set import SortedSet
 from felixresp.engine.collections.words import unpack_edit
+from felixresp.engine.errors import UnknownTag
 from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.stream import Stream
@@ -43,6 +44,8 @@ _SCORE_BYTES = 8
 
 
 def type_of(record: bytes) -> type[Value]:
+    if record[1] not in _TYPES:
+        raise UnknownTag(record[1], "type")
     return _TYPES[record[1]]
 
 

@@ -15,6 +15,7 @@ from felixresp.engine.collections.list_value import (
     CHUNKED_BODY,
     ListValue,
     decode_chunk,
+    is_chunked,
 )
 from felixresp.engine.collections.words import unpack_words
 from felixresp.engine.due import NEVER
@@ -212,7 +213,7 @@ class Parts:
 
     def _mend_list(self, prefix: bytes, body: bytes) -> bytes:
         tables = self._tables
-        if body[0] != CHUNKED:
+        if not is_chunked(body):
             if not any(tables.under(PAYLOADS, prefix)):
                 return body
             body = CHUNKED_BODY.pack(CHUNKED, 0, 0, 0) + body[1:]

@@ -42,6 +42,16 @@ select key, value from unnest($2::bytea[]) as prefix, lateral (
     where partition = 0 and part = $1 and key >= prefix and key < prefix || $3 offset 0
 ) as found order by key
 """
+# One index lookup for each part, where "select distinct" would read all rows.
+_PARTS: Final = """
+with recursive found (part) as (
+    select ''::text
+    union all
+    select (select part from record where partition = 0 and part > found.part
+            order by part limit 1)
+    from found where found.part is not null)
+select part from found where part > ''
+"""
 _FRAMES: Final = f"""
 select seq, data, writer from (
     select *, sum(length(data)) over (order by seq) - length(data) as before from (
@@ -92,6 +102,8 @@ class Records(ABC):
         return records.decode_state(open_record(self.place, key, data))
 
     def load(self, keyspace: Keyspace) -> None:
+        parts = [part for (part,) in self._fetch(_PARTS)]
+        image.refuse_unknown_tables(self.place, parts)
         image.load(self._reader(), keyspace)
 
     def read(self, stream: int, nodes: Iterable[Evictable], cache: NodeCache) -> None:

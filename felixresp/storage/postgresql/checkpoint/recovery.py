@@ -8,8 +8,9 @@ from typing import Final
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.value import Value
-from felixresp.storage.base import Corrupt, Recovered
+from felixresp.storage.base import Corrupt, LaterRelease, Recovered
 from felixresp.storage.formats import records
+from felixresp.storage.formats.codec import UnknownChange
 from felixresp.storage.formats.frames import Position
 from felixresp.storage.formats.records import State
 from felixresp.storage.postgresql.checkpoint.record_reads import Records
@@ -44,7 +45,7 @@ class Recovery:
         return self._seq - 1
 
     def replay(self, last: int) -> None:
-        """Replay the frames up to ``last``. Raises Corrupt."""
+        """Replay the frames up to ``last``. Raises Corrupt, LaterRelease."""
         while self._seq <= last:
             for number, data, _ in self._table.read_frames(self._seq) or [(0, b"", "")]:
                 if self._seq <= last:
@@ -60,6 +61,9 @@ class Recovery:
         data = frame[: -records.CHECK_BYTES].removeprefix(CHECKPOINT_MARK)
         try:
             self._replay.apply(data)
+        except UnknownChange as unknown:
+            place = f"{self._table.place}: frame {number}"
+            raise LaterRelease(place, str(unknown)) from unknown
         except Damaged as damage:
             raise self._unusable(str(damage)) from damage
         self._replay.tidy()

@@ -13,7 +13,6 @@ from itertools import chain
 from typing import NamedTuple
 
 from felixresp.storage.formats import records
-from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.local.lmdb_pages import (
     BRANCH,
     LEAF,
@@ -252,10 +251,9 @@ class Salvage:
         self._progress("records read")
         if name == "state" and is_save_point(key, data):
             return False
-        if name not in (SLICES, PAYLOADS):
-            refuse_unknown(
-                data[0], records.RECORD_VERSION, "data.mdb", records.OLDEST_VERSION
-            )
+        if name != SLICES:
+            record = self.tables.joined(data) if name == PAYLOADS else data
+            records.require_known(record[0], "data.mdb")
         return self.tables.add(name, key, data)
 
     def _adopt(self, name: str, orphans: list[int]) -> None:

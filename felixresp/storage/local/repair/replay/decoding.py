@@ -13,7 +13,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.strings.string_value import String
 from felixresp.engine.value import Value
-from felixresp.storage.formats.codec import FORMATS
+from felixresp.storage.formats.codec import FORMATS, decode_change
 from felixresp.storage.formats.fields import Targets
 from felixresp.storage.formats.group_codec import GROUP_FORMATS
 from felixresp.storage.formats.key_codec import KEY_FORMATS
@@ -39,11 +39,11 @@ class LenientDecoder:
         while at < len(data):
             start = data[at : at + _START.size].ljust(_START.size, b"\0")
             kind, number, other = _START.unpack(start)
-            cls = _CLASSES[kind]
+            cls = _CLASSES.get(kind)
             value, group = targets.values.get(number), targets.groups.get(number)
-            if cls not in _WITHOUT_VALUE:
+            if cls is not None and cls not in _WITHOUT_VALUE:
                 self._provide(cls, number, other)
-            change, at = FORMATS[cls][1](targets, data, at)
+            change, at = decode_change(targets, data, at)
             if cls in (c.Created, c.Restored) and value is not None:
                 targets.learn(value)
             elif cls is c.GroupCreated and group is not None:
