@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import pkgutil
 import re
 import tempfile
 from collections.abc import Iterator
@@ -31,8 +32,25 @@ _TOOLS = (
     *("jobs cancel", "jobs enqueue", "jobs list", "jobs run", "jobs show", "pause"),
     *("resume", "shards grow", "shards list", "worker"),
     *("cron list", "cron run", "find", "jobs dead-letter", "jobs summary", "tasks"),
-    "workers",
+    *("jobs retry", "repair", "workers"),
 )
+_ROUTES = (
+    *("", "live", "metrics", "sign-in", "workers", "cron", "tasks", "search?text=a"),
+    *("queue?key=s", "jobs?key=s", "dead?key=s&group=g", "enqueue?key=s"),
+)
+# The reference of the Python API, by module. A class stands for its methods too.
+_REFERENCE = {
+    "celery": "configure",
+    "tasks": "App Backoff Backoff.__call__ Job Retry Task TaskContext"
+    " current_job outbox_sql",
+    "tasks.django.backend": "FelixrespBackend Task",
+    "tasks.opentelemetry": "instrument",
+    "tasks.sentry": "instrument",
+    "tasks.taskiq": "FelixrespBroker",
+    "tasks.testing": "Attempt InlineWorker",
+    "tasks.worker": "Options run",
+    "worker": "Job Worker partition_for partition_keys",
+}
 
 
 def interface(directory: Path) -> set[str]:
@@ -58,8 +76,10 @@ def interface(directory: Path) -> set[str]:
             *_keys("json find", call.json("find", "1-0")),
             *_keys("json jobs-list", _json_lines(call, "jobs", "list", "s")),
             *_keys("json workers", call.json("workers")),
-            *_metrics(server),
+            *_json_of_tasks(client, call),
+            *_web(server),
             *_python(),
+            *_reference(),
         }
 
 
@@ -84,23 +104,65 @@ def _json_lines(call: Calls, *words: str) -> list[Any]:
     return [json.loads(line) for line in call(*words, "--json").stdout.splitlines()]
 
 
+def _json_of_tasks(client: redis.Redis, call: Calls) -> Iterator[str]:
+    ask = client.execute_command
+    ask("XCRON SET tasks leap", "0 0 29 2 *", "FIELDS", "task", "shop.report")
+    ask("XGROUP CREATE tasks workers $")
+    ask("XADD tasks 1-0 task shop.send")
+    ask("XPOLL tasks workers c")
+    ask("XNACK tasks workers FAIL IDS 1 1-0 DELAY 3600000 REASON", "KeyError: 1")
+    for tool, arguments in {
+        "tasks": "",
+        "cron list": "",
+        "jobs show": "tasks 1-0",
+        "jobs summary": "tasks",
+        "dead show": "s g 1-0",
+        "dead redrive": "s g --all --dry-run",
+        "jobs cancel": "tasks --all --yes",
+    }.items():
+        lines = _json_lines(call, *tool.split(), *arguments.split())
+        yield from _keys(f"json {tool.replace(' ', '-')}", lines)
+
+
 def _keys(place: str, value: Any) -> Iterator[str]:
     if isinstance(value, list):
         for item in value:
             yield from _keys(place, item)
     elif isinstance(value, dict):
         for key, item in value.items():
-            yield f"{place}.{key}"
-            yield from _keys(f"{place}.{key}", item)
+            if not key.isdigit():  # A number is a time.
+                yield f"{place}.{key}"
+                yield from _keys(f"{place}.{key}", item)
 
 
-def _metrics(server: ServerProcess) -> list[str]:
-    with (
-        pages(server.url) as address,
-        urlopen(f"{address}/metrics", timeout=REPLY_TIMEOUT_S) as page,
-    ):
-        names = re.findall(r"^# TYPE (felixresp\S+)", page.read().decode(), re.M)
-    return [f"metric {name}" for name in names]
+def _web(server: ServerProcess) -> Iterator[str]:
+    with pages(server.url) as address:
+        for route in _ROUTES:
+            with urlopen(f"{address}/{route}", timeout=REPLY_TIMEOUT_S) as page:
+                text = page.read().decode()
+            yield f"route /{route}"
+            for name in re.findall(r"^# TYPE (felixresp\S+)", text, re.M):
+                yield f"metric {name}"
+
+
+def _reference() -> Iterator[str]:
+    for module, names in _REFERENCE.items():
+        for name in names.split():
+            value = pkgutil.resolve_name(f"felixresp.{module}:{name}")
+            yield from _signature(f"python {module}.{name}", value)
+            for member, method in inspect.getmembers_static(value, inspect.isfunction):
+                if not member.startswith("_"):
+                    yield from _signature(f"python {module}.{name}.{member}", method)
+
+
+def _signature(place: str, function: Any) -> Iterator[str]:
+    yield place
+    for at, parameter in enumerate(inspect.signature(function).parameters.values()):
+        yield f"{place} {parameter.name}"
+        if parameter.kind is parameter.POSITIONAL_OR_KEYWORD:
+            yield f"{place} {parameter.name} at {at}"
+        if parameter.default is not parameter.empty:
+            yield f"{place} {parameter.name} optional"
 
 
 def _python() -> Iterator[str]:

@@ -5,14 +5,19 @@ It runs in the unpacked archive, and each task writes what it did to the file `n
 
 from __future__ import annotations
 
+import asyncio
 import os
 import sqlite3
 from datetime import timedelta
 from pathlib import Path
+from uuid import UUID
 
-from felixresp.tasks import App, current_job
+from felixresp.tasks import App, ChildFailed, current_job
+
+YEAR = timedelta(days=360)
 
 app = App(os.environ["SHOP_URL"], outbox=lambda: sqlite3.connect("shop.db"))
+app.configure_queue("codes", max_age_ms=30_000)
 
 
 def note(line: str) -> None:
@@ -39,7 +44,7 @@ def approval() -> None:
     """Waits for its signal. The file `approval` has the job's ID."""
     job = current_job()
     job.step("begin", note, "approval began")
-    who = job.wait_for("who", str, timeout=timedelta(days=360))
+    who = job.wait_for("who", str, timeout=YEAR)
     note(f"approved by {who}")
 
 
@@ -47,3 +52,97 @@ def approval() -> None:
 def mail(to: str) -> None:
     """A row of the outbox."""
     note(f"mail to {to}")
+
+
+# --- Since 0.5.0. The file `ids` has the ID of each task's job.
+
+
+class Declined(Exception):
+    def __init__(self, code: int) -> None:
+        super().__init__("no money")
+        self.code = code
+
+
+def charge(who: str) -> None:
+    """Each call in the archive has raised Declined(402)."""
+    note(f"{who} charges")
+
+
+@app.task
+def saga() -> None:
+    """Suspended in the handler of a stored failure."""
+    job = current_job()
+    try:
+        job.step("charge", charge, "saga")
+    except Declined as error:
+        job.step("release", note, "saga releases")
+        job.wait_for("go", bool, timeout=YEAR)
+        note(f"saga ends with {error.code} {error}")
+
+
+@app.task
+async def parallel() -> None:
+    """Suspended after a stored failure, which has cancelled the other step."""
+    job = current_job()
+
+    async def slow() -> None:
+        note("parallel ships")
+
+    async def failing() -> None:
+        charge("parallel")
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(job.astep("slow", slow))
+            group.create_task(job.astep("charge", failing))
+    except ExceptionGroup:
+        await job.astep("release", note, "parallel releases")
+    await job.await_for("go", bool, timeout=YEAR)
+    note("parallel ends")
+
+
+@app.task(max_attempts=1)
+def pay(who: str) -> None:
+    charge(who)
+
+
+@app.task
+def parent() -> None:
+    """It has caught ChildFailed, so a bulk redrive leaves its child out."""
+    job = current_job()
+    try:
+        job.call("pay", pay.prepare("child"))
+    except ChildFailed:
+        job.wait_for("go", bool, timeout=YEAR)
+        note("parent gives up")
+
+
+@app.task
+def double(n: int, added_by_a_deploy: int = 0) -> int:
+    note(f"double {n}")
+    return added_by_a_deploy
+
+
+@app.task
+def joined() -> None:
+    """Past a join, a step without an annotation, and a first wait for its signal."""
+    job = current_job()
+    doubles = job.gather("doubles", [double.prepare(n) for n in (1, 2)])
+    value = job.step("value", lambda: None)
+    try:
+        job.wait_for("first", bool, timeout=0, signal="go")
+    except TimeoutError:
+        job.wait_for("second", bool, timeout=YEAR, signal="go")
+        note(f"joined {doubles} {value == (UUID(int=7), {b'x'})}")
+
+
+@app.task
+def hang(n: int) -> None:
+    """The first job was cancelled while it ran, and still holds the second's key."""
+    note(f"hang {n}")
+
+
+@app.task(queue="codes")
+def code() -> None:
+    """A row that has grown too old in the outbox."""
+    note("a stale code")

@@ -15,12 +15,16 @@ from tests.support.wire import Refused, Wire
 
 _SCRIPT = b"return redis.call('LLEN', KEYS[1])"
 _LENGTHS = {"hash": "HLEN", "list": "LLEN", "set": "SCARD", "zset": "ZCARD"}
-POLL_OF_LANES = "XREADGROUP GROUP lanes erin COUNT 9 STREAMS keyed >"
+_POLL_OF_LANES = "XREADGROUP GROUP lanes erin COUNT 9 STREAMS keyed >"
+# How the lines of `deliveries` begin.
+DELIVERIES = _POLL_OF_LANES, "saved-", "journaled-", "rated "
 
 
 def state(wire: Wire, release: Path) -> Iterator[str]:
     """Restores the release's DUMP payloads too, and leaves the keys as they were."""
     yield f"keys = {sorted(wire.call('KEYS', '*'))}"
+    if wire.call("EXISTS", "rated"):  # Such a store has nothing else.
+        return
     for key, dump in (("restored-string", "binary"), ("restored-stream", "jobs")):
         payload = (release / f"{dump}.dump").read_bytes()
         yield f"RESTORE {key} = {wire.call('RESTORE', key, 0, payload)}"
@@ -33,6 +37,49 @@ def state(wire: Wire, release: Path) -> Iterator[str]:
         yield from ask(wire, f"PFCOUNT {key}")
     for command in _commands():
         yield from ask(wire, command)
+
+
+def deliveries(wire: Wire) -> Iterator[str]:
+    """What shows only in polls, trims and acks, which change the data."""
+    yield from ask(wire, _POLL_OF_LANES)
+    if wire.call("EXISTS", "rated"):  # Since 0.5.0, as is the rest.
+        for group in ("all", "each"):
+            yield f"rated {group} delivers {_poll(wire, 'rated', group)}"
+    for part in ("saved", "journaled"):  # In a checkpoint, and only in the journal.
+        if wire.call("EXISTS", f"{part}-spared"):
+            yield from _dead_letters(wire, part)
+            yield from _cancelling(wire, f"{part}-cancelling")
+
+
+def _dead_letters(wire: Wire, part: str) -> Iterator[str]:
+    for key in (f"{part}-{rule}" for rule in ("block", "keep", "discard-old")):
+        _, rule = wire.call("XGROUP", "CONFIG", "GET", key, "g", "dead-letters-full")
+        count = wire.call("XDLQ", "LEN", key, "g")
+        yield f"{key} = {rule}, {count} dead letters, delivers {_poll(wire, key)}"
+    key = f"{part}-spared"
+    yield f"{key} = {_ids(wire, key)}"
+    wire.call("XDLQ", "REDRIVE", key, "g", "ALL")
+    yield f"{key} after a redrive delivers {_poll(wire, key)}"
+    key = f"{part}-limits"
+    wire.call("XTRIM", key, "MAXLEN", 1)
+    yield f"{key} after a trim = {_ids(wire, key)}"
+
+
+def _cancelling(wire: Wire, key: str) -> Iterator[str]:
+    yield f"{key} = {_ids(wire, key)}"
+    heartbeat = f"XEXTEND {key} g 60000 IDS 2 1-0 3-0 CONSUMER w HEARTBEAT"
+    yield f"{key} heartbeat = {wire.call(*heartbeat.split())}"
+    yield f"{key} delivers {_poll(wire, key)}"
+    wire.call("XACK", key, "g", "1-0", "3-0")
+    yield f"{key} after the acks delivers {sorted(_poll(wire, key))}"
+
+
+def _ids(wire: Wire, key: str) -> list[bytes]:
+    return [id_ for id_, _ in wire.call("XRANGE", key, "-", "+")]
+
+
+def _poll(wire: Wire, key: str, group: str = "g") -> list[bytes]:
+    return [job[0] for job in wire.call("XPOLL", key, group, "next", "COUNT", 9) or ()]
 
 
 def ask(wire: Wire, command: str, name: str = "") -> Iterator[str]:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.released.state import POLL_OF_LANES, ask, state
+from tests.released.state import DELIVERIES, deliveries, state
 from tests.shards.nodes import Node
 from tests.support import fork_server
 from tests.support.needs import find, require
@@ -65,12 +65,11 @@ def test_a_store_opens_whole_twice_and_its_groups_go_on(name, tmp_path, request)
             found = set(state(wire, store.parent))
             missing = {line for line in expected if line not in found}
             if last:
-                missing -= set(ask(wire, POLL_OF_LANES))
-                check_that_groups_deliver(wire)
+                missing -= set(deliveries(wire))
+                if "rates" not in name:
+                    check_that_groups_deliver(wire)
             else:  # A poll would change what the second start finds.
-                missing = {
-                    each for each in missing if not each.startswith(POLL_OF_LANES)
-                }
+                missing = {each for each in missing if not each.startswith(DELIVERIES)}
             assert missing == set()
             assert server.terminate() == 0, server.lines
 

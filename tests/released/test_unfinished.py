@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import os
 import runpy
 import shutil
 import signal
 import subprocess
 import sys
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 from tests.celery.running import ALONE
+from tests.cli.calls import Calls
 from tests.support.server_process import ServerProcess, environment
 from tests.support.waiting import until
 
@@ -21,6 +23,21 @@ HERE = Path(__file__).parent
 ARCHIVES = sorted(HERE.glob("*/unfinished.tgz"))
 BEGUN = ["approval began", "total began"]
 FINISHED = ["approved by ann", "celery waited", "mail to bob", "total 30"]
+# Since 0.5.0.
+LATER_BEGUN = [
+    *("saga charges", "saga releases", "parallel charges", "parallel releases"),
+    *("child charges", "double 1", "double 2", "hang 1"),
+]
+LATER_FINISHED = [
+    *("saga ends with 402 no money", "parallel ends", "parent gives up"),
+    *("joined [2, 4] True", "hang 2"),
+]
+SUSPENDED = "saga", "parallel", "parent", "joined"
+STATUSES = {
+    **dict.fromkeys(SUSPENDED, "SUCCESSFUL"),
+    "hang": "CANCELLED",
+    "code": "FAILED",
+}
 
 
 @contextmanager
@@ -36,12 +53,6 @@ def running(directory: Path, module: str, *words: str):
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-def approve(job_id: str) -> None:
-    shop = runpy.run_path(str(HERE / "shop.py"), run_name="shop")
-    with closing(shop["app"]):
-        shop["approval"].get_result(job_id).signal("who", "ann")
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.parent.name)
 def test_unfinished_jobs_finish_and_no_step_runs_twice(archive, tmp_path, monkeypatch):
@@ -51,16 +62,35 @@ def test_unfinished_jobs_finish_and_no_step_runs_twice(archive, tmp_path, monkey
     subprocess.run(["tar", "-xzf", archive, "-C", tmp_path], check=True)
     for name in ("shop.py", "celery_shop.py"):
         shutil.copy(HERE / name, tmp_path)
-    assert notes() == BEGUN
+    begun, finished, ids = BEGUN, FINISHED, {}
+    if archive.parent.name != "0.4.0":
+        begun, finished = BEGUN + LATER_BEGUN, FINISHED + LATER_FINISHED
+        ids = json.loads((tmp_path / "ids").read_text())
+    assert notes() == sorted(begun)
 
-    with ServerProcess.start(tmp_path / "data") as server:
+    with ServerProcess.start(tmp_path / "data") as server, ExitStack() as stack:
         monkeypatch.setenv("SHOP_URL", server.url)
-        # Before a worker runs: by now the wait's timeout may have passed.
-        approve((tmp_path / "approval").read_text())
+        shop = runpy.run_path(str(HERE / "shop.py"), run_name="shop")
+        stack.callback(shop["app"].close)
+
+        def job(name: str):
+            return shop[name].get_result(ids[name])
+
+        # Before a worker runs: by now the waits' timeouts may have passed.
+        approval = shop["approval"].get_result((tmp_path / "approval").read_text())
+        approval.signal("who", "ann")
+        if ids:
+            redrive = Calls(server.url)("dead", "redrive", "default", "--all", "--yes")
+            assert "--include-orphans" in redrive.stdout + redrive.stderr
+            for name in SUSPENDED:
+                job(name).signal("go", True)
         with (
             running(tmp_path, "felixresp", "worker", "shop:app"),
             running(tmp_path, "celery", "-Acelery_shop", "worker", "-Psolo", *ALONE),
         ):
-            until(lambda: set(FINISHED) <= set(notes()))
+            until(lambda: set(finished) <= set(notes()))
+            until(lambda: all(job(name).is_finished for name in ids))
+        for name in ids:
+            assert job(name).status.name == STATUSES[name], name
 
-    assert notes() == sorted(BEGUN + FINISHED)
+    assert notes() == sorted(begun + finished)

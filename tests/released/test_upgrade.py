@@ -36,7 +36,8 @@ from tests.support.server_process import (
 )
 from tests.support.waiting import until
 
-LAST_RELEASE = "e06baec64e351abade676db7a79678ff44333c87"  # 0.4.0
+LAST_RELEASE = "804ab23dce19e1d04626f3de9cdbfe3a1c5ee225"  # 0.5.0
+NO_WINDOWS_RELEASE = "e06baec64e351abade676db7a79678ff44333c87"  # 0.4.0
 FORMAT_2_RELEASE = "ff5d7148b669812ea2ff1eca8b1a0e0d618f1056"  # 0.3.0
 FORMAT_1_RELEASE = "fbdb3e1934ca429b25f64cb1857f998a9551872b"  # 0.2.0
 NEW = ()  # no wrapper: the code under test
@@ -49,6 +50,12 @@ select xact_rollback from pg_stat_database where datname = current_database()
 @pytest.fixture(scope="module")
 def last(tmp_path_factory):
     return wrapper_for(LAST_RELEASE, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="module")
+def without_windows(tmp_path_factory):
+    """The last release that did not store the windows of rates."""
+    return wrapper_for(NO_WINDOWS_RELEASE, tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture(scope="module")
@@ -308,11 +315,16 @@ def test_a_release_without_shards_refuses_several_shards(old, database, tmp_path
         ServerProcess.start(tmp_path, *store_flags(database), wrapper=old)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", [ServerProcess.terminate, ServerProcess.kill])
-def test_the_last_release_opens_data_with_the_windows_of_rates(last, tmp_path, end):
+@pytest.mark.parametrize(("release", "allowed"), [("last", 0), ("without_windows", 5)])
+def test_earlier_releases_open_data_with_the_windows_of_rates(
+    request, release, allowed, tmp_path, end
+):
+    wrapper = request.getfixturevalue(release)
     with ServerProcess.start(tmp_path) as new:
         quotas.create(new.port)
         assert quotas.work(new.port) == [5, 5]
         end(new)
-    with ServerProcess.start(tmp_path, wrapper=last) as released:
-        assert quotas.work(released.port) == [5, 5]  # It keeps no windows.
+    with ServerProcess.start(tmp_path, wrapper=wrapper) as released:
+        assert quotas.work(released.port) == [allowed, allowed]
