@@ -154,9 +154,9 @@ lease | GROUP ; XGROUP CONFIG SET $ g durable-claims yes ; XPOLL $ g a CANCELLAB
 both  | XCRON SET $ c '0 0 29 2 *' FIELDS f v | XCRON RUN $ c                             | XLEN $
 both  | READ                                 | XACKDEL $ g IDS 1 1-1                     | XPENDING $ g
 
-redis | GROUP                                | XREADGROUP GROUP g a STREAMS $ >          | XPENDING $ g
-redis | READ                                 | XCLAIM $ g b 0 1-1                        | XPENDING $ g
-redis | READ                                 | XAUTOCLAIM $ g b 0 0                      | XPENDING $ g
+redis | GROUP ; CONSUMERS                    | XREADGROUP GROUP g a STREAMS $ >          | XPENDING $ g
+redis | READ ; CONSUMERS                     | XCLAIM $ g b 0 1-1                        | XPENDING $ g
+redis | READ ; CONSUMERS                     | XAUTOCLAIM $ g b 0 0                      | XPENDING $ g
 
 lease | HOLD                                 | XREADGROUP GROUP g a STREAMS $ >          | XPENDING $ g
 lease | HOLD                                 | XPOLL $ g a                               | XPENDING $ g
@@ -188,7 +188,9 @@ BEFORE = {
     "GROUP": "XADD $ 1-1 f v ; XGROUP CREATE $ g 0",
     "READ": "GROUP ; XREADGROUP GROUP g a STREAMS $ >",
     "IDLE": "XCLAIM $ g a 0 1-1 IDLE 7200000",
-    "HOLD": "GROUP ; XGROUP CONFIG SET $ g durable-claims yes",
+    # A read that also created its consumer would wait for the disk in any case.
+    "CONSUMERS": "XGROUP CREATECONSUMER $ g a ; XGROUP CREATECONSUMER $ g b",
+    "HOLD": "GROUP ; CONSUMERS ; XGROUP CONFIG SET $ g durable-claims yes",
     "RETRYING": "READ ; XNACK $ g FAIL IDS 1 1-1 DELAY 600000",
     "DEAD": "READ ; XNACK $ g FATAL IDS 1 1-1",
 }

@@ -24,6 +24,11 @@ from tests.support.waiting import until
 from tests.support.wire import Wire, entry_ids
 
 ALL = 1000  # batches: every one that waits
+# A read that also created its consumer would wait in any case.
+GROUP = "XADD s 1-1 f v", "XGROUP CREATE s g 0", "XGROUP CREATECONSUMER s g alice"
+DURABLE = "XGROUP CONFIG SET s g durable-claims yes"
+READ = "XREADGROUP GROUP g alice STREAMS s >"
+ENTRY = [b"1-1", [b"f", b"v"]]
 
 
 @pytest.fixture
@@ -38,18 +43,33 @@ def running(store: MemoryStore) -> Iterator[RunningServer]:
         server.look(lambda _: store.finish(ALL))
 
 
-def test_a_reply_waits_for_its_commit(
-    running: RunningServer, store: MemoryStore
-) -> None:
+@pytest.mark.parametrize(
+    ("before", "command", "reply"),
+    [
+        ([], "SET k v", b"OK"),
+        ([*GROUP, READ], "XACK s g 1-1", 1),
+        ([*GROUP, DURABLE], READ, [[b"s", [ENTRY]]]),
+        ([*GROUP, "XGROUP CONFIG SET s g mode redis"], READ, [[b"s", [ENTRY]]]),
+        ([*GROUP, DURABLE, READ], "XCLAIM s g alice 0 1-1", [ENTRY]),
+    ],
+    ids=["write", "ack", "durable claim", "mode redis", "XCLAIM"],
+)
+def test_a_reply_waits_for_its_commit(running, store, before, command, reply) -> None:
     client = running.connect()
+    for line in before:
+        client.send(*line.split())
+        until(
+            lambda: (running.look(lambda _: store.finish(ALL)), client.has_reply())[1]
+        )
+        client.read()
     done = running.look(lambda server: server.statistics.total)
 
-    client.send("SET", "k", "v")
+    client.send(*command.split())
     running.until_processed(done + 1)
     assert not client.has_reply()
     running.look(lambda _: store.finish(ALL))
 
-    assert client.read() == b"OK"
+    assert client.read() == reply
 
 
 def test_a_read_that_saw_the_change_waits_too(

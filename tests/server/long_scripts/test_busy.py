@@ -145,11 +145,16 @@ def test_the_time_of_a_script_counts_for_no_claim(
     assert entry_ids(reply) == [b"1-1"]
 
 
-def test_a_worker_keeps_its_time_to_reconnect(running: RunningServer) -> None:
+@pytest.mark.parametrize(
+    ("grace_ms", "timeout_ms", "later_ms"),
+    [(300_000, 900_000, 400_000), (-1, 30_000, 15_000)],
+    ids=["configured", "default"],
+)
+def test_a_worker_keeps_its_time_to_reconnect(running, grace_ms, timeout_ms, later_ms):
     alice, bob = running.connect(), running.connect()
     bob.call_many([
-        ["CONFIG", "SET", "group-disconnect-grace-ms", 300_000],
-        ["CONFIG", "SET", "group-visibility-timeout-ms", 900_000],
+        ["CONFIG", "SET", "group-disconnect-grace-ms", grace_ms],
+        ["CONFIG", "SET", "group-visibility-timeout-ms", timeout_ms],
         ["XGROUP", "CREATE", "s", "g", 0, "MKSTREAM"], ["XADD", "s", "1-1", "f", "v"],
     ])  # fmt: skip
     alice.call(*READ, "alice", "STREAMS", "s", ">")
@@ -161,7 +166,7 @@ def test_a_worker_keeps_its_time_to_reconnect(running: RunningServer) -> None:
         pass_time(running, 3_600_000)
 
     assert bob.call(*READ, "bob", "BLOCK", 1, "STREAMS", "s", ">") is None
-    running.look(lambda _: pass_time(running, 400_000))
+    running.look(lambda _: pass_time(running, later_ms))
     reply = bob.call(*READ, "bob", "BLOCK", 1, "STREAMS", "s", ">")
     assert entry_ids(reply) == [b"1-1"]
 

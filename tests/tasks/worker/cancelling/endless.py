@@ -14,8 +14,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from felixresp.tasks import App, JobFailed, current_job
-from felixresp.tasks.worker.child.timeouts import CLEANUP_S
+from felixresp.tasks.worker.child.timeouts import CLEANUP_S, _own_timer
 from tests.tasks.worker import sample
+
+TIME_OUT = "time-out"
 
 app = App()
 wait_for = app.task(name="wait_for")(sample.wait_for.func)
@@ -95,9 +97,20 @@ async def stubborn_in_thread(name: str) -> None:
         await asyncio.sleep(1000)
 
 
-times_out = app.task(name="times_out", timeout=4)(in_thread.func)
-times_out_cleanly = app.task(name="cleanly", timeout=4)(awaiting.func)
-ignores_timeout = app.task(name="ignores", timeout=4)(stubborn_in_thread.func)
+def _timing_out(function):
+    """Make a task whose timeout is paused until the test creates the file TIME_OUT."""
+
+    async def task(name: str) -> None:
+        run = _own_timer.get().run
+        run.is_untimed = lambda _: not Path(TIME_OUT).exists()
+        await function(name)
+
+    return app.task(name=f"timed_{function.__name__}", timeout=1)(task)
+
+
+times_out = _timing_out(in_thread.func)
+times_out_cleanly = _timing_out(awaiting.func)
+ignores_timeout = _timing_out(stubborn_in_thread.func)
 
 
 @app.task
@@ -110,7 +123,7 @@ async def delays_the_loop(name: str) -> None:
         await asyncio.sleep(0.01)
 
 
-@app.task(timeout=4)
+@_timing_out
 async def stops_at_a_step(name: str) -> None:
     asyncio.get_running_loop().run_in_executor(None, _sleep, name)
     for number in range(10_000):

@@ -100,22 +100,24 @@ def test_a_kill_without_neighbours_ends_all_threads(worker):
 
 
 @pytest.mark.parametrize("task", [endless.times_out, endless.stops_at_a_step])
-def test_a_timeout_kills_the_thread_of_a_cancelled_job(worker, task):
+def test_a_timeout_kills_the_thread_of_a_cancelled_job(worker, task, tmp_path):
     job = task.using(key="k").enqueue("a")
     successor = endless.is_alone.using(key="k").enqueue("a")
     worker.pids("a")
 
     assert job.cancel(any_state=True)
+    (tmp_path / endless.TIME_OUT).touch()
 
     assert successor.result(WAIT_S)
 
 
-def test_a_cancelled_job_that_times_out_cleanly_spares_its_process(worker):
+def test_a_cancelled_job_that_times_out_cleanly_spares_its_process(worker, tmp_path):
     job = endless.times_out_cleanly.using(key="k").enqueue("a")
     successor = endless.is_alone.using(key="k").enqueue("a")
     (pid,) = worker.pids("a")
 
     assert job.cancel(any_state=True)
+    (tmp_path / endless.TIME_OUT).touch()
 
     assert successor.result(WAIT_S)
     assert worker.pids("a") == [pid, pid]
@@ -126,6 +128,7 @@ def test_a_cancelled_job_is_not_blamed_for_a_slow_loop(worker, tmp_path):
     job = endless.ignores_timeout.enqueue("a")
     worker.pids("a")
     assert job.cancel(any_state=True)
+    (tmp_path / endless.TIME_OUT).touch()
     until(lambda: "recycling" in worker.log)
 
     (tmp_path / "go").touch()
