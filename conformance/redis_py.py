@@ -12,7 +12,6 @@ import subprocess
 import sys
 import tempfile
 import tomllib
-import venv
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -21,6 +20,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from . import servers
+from .frameworks.installing import make_environment
 
 VERSION = "8.1.0"
 PROTOCOLS = (2, 3)
@@ -45,10 +45,9 @@ class Suite:
     """redis-py's tests in ``directory``, and a Python that can run them."""
 
     def __init__(self, directory: Path) -> None:
-        venv.create(directory / "venv", with_pip=True)
         self._python = str(directory / "venv" / "bin" / "python")
         name = f"redis=={VERSION}"
-        self._pip("install", name, *_NEEDS)
+        make_environment(directory / "venv", [name, "pip", *_NEEDS])
         self._pip(
             "download", "--no-deps", "--no-binary", "redis", name, "-d", directory
         )

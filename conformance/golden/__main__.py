@@ -1,13 +1,12 @@
 """``python -m conformance.golden``: felixresp beside the recorded replies of 8.8.
 
-The recording script of the golden is run as it is, against felixresp; replies
+record.py made the recordings, and here sends the same commands to felixresp. Replies
 are paired by section and order. Lines marked ``~`` hold times and are left out.
 """
 
 from __future__ import annotations
 
 import argparse
-import subprocess
 import sys
 from collections import Counter
 from collections.abc import Sequence
@@ -16,13 +15,11 @@ from dataclasses import dataclass
 from itertools import zip_longest
 from pathlib import Path
 
-from . import divergences, servers
-from .divergences import GOLDEN, Divergence, Kind
-from .servers import ServerDidNotStart, Target
+from .. import divergences, servers
+from ..divergences import GOLDEN, Divergence, Kind
+from ..servers import ServerDidNotStart, Target
+from .record import record
 
-DEFAULT_GOLDEN = Path(__file__).resolve().parents[2] / "shared" / "golden"
-RECORDER = Path(__file__).with_name("recorder.py")
-RECORDING_TIMEOUT_S = 120
 PROTOCOLS = (2, 3)
 
 
@@ -51,27 +48,6 @@ def parse(text: str) -> list[Recorded]:
             name, _, reply = line.strip().partition(" < ")
             recorded.append(Recorded(section, name, reply, volatile=False))
     return recorded
-
-
-def record(directory: Path, port: int, protocol: int) -> list[Recorded]:
-    script = str(directory / "record.py")
-    command = [sys.executable, "-P", str(RECORDER), script, str(port), str(protocol)]
-    try:
-        done = subprocess.run(
-            command,
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=RECORDING_TIMEOUT_S,
-        )
-    except subprocess.TimeoutExpired as error:
-        output = error.stdout or b""
-        text = output if isinstance(output, str) else output.decode()
-        print(f"the recording did not end in {RECORDING_TIMEOUT_S} s")
-        return parse(text)
-    if done.returncode:
-        print(f"the recording failed: {done.stderr.strip().splitlines()[-1]}")
-    return parse(done.stdout)
 
 
 def compare(
@@ -111,7 +87,6 @@ def _by_place(
 
 
 def run(
-    directory: Path,
     target: Target,
     protocols: Sequence[int],
     mode: str = servers.LEASE,
@@ -121,8 +96,9 @@ def run(
     explained = True
     for protocol in protocols:
         name = f"redis-8.8-resp{protocol}.txt"
-        golden = parse((directory / name).read_text())
-        counts = compare(golden, record(directory, target.port, protocol), declared)
+        golden = parse(Path(__file__).with_name(name).read_text())
+        ours = parse("\n".join(record(target.port, protocol)))
+        counts = compare(golden, ours, declared)
         fixed = sum(not one.volatile for one in golden)
         words = [f"{counts[kind]} {kind}" for kind in Kind if counts[kind]]
         words.append(f"{counts[None]} unexplained")
@@ -136,13 +112,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m conformance.golden", description=__doc__
     )
-    parser.add_argument("--golden", type=Path, default=DEFAULT_GOLDEN)
     parser.add_argument("--port", type=int, help="of a running server; else one starts")
     parser.add_argument("--resp", type=int, choices=PROTOCOLS, action="append")
     parser.add_argument("--mode", choices=servers.MODES, default=servers.LEASE)
     options = parser.parse_args(argv)
-    if not (options.golden / "record.py").exists():
-        parser.error(f"no recording in {options.golden}: name it with --golden DIR")
     try:
         with ExitStack() as stack:
             if options.port:
@@ -150,7 +123,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             else:
                 target = stack.enter_context(servers.felixresp(options.mode))
             protocols = options.resp or PROTOCOLS
-            explained = run(options.golden, target, protocols, options.mode)
+            explained = run(target, protocols, options.mode)
     except ServerDidNotStart as error:
         print(error, file=sys.stderr)
         return 2

@@ -1,49 +1,87 @@
-"""``recorder.py SCRIPT PORT PROTOCOL``: run the golden's script on a busy machine.
+"""``python -m conformance.golden.record PORT PROTOCOL``: print a server's replies.
 
-The script gives the server a fixed time to block a client or to wake it. Here each such
-wait also lasts until the server has caught up.
+It deletes all of the server's data. A line of commands.txt is one of these:
+
+    ## TITLE             a section, which begins with FLUSHALL
+    COMMAND              its reply is recorded
+    ~ COMMAND            its reply has times, and is not compared
+    setup COMMAND        its reply is not recorded
+    pause                claims become idle
+    block NAME COMMAND   a new connection sends it
+    read NAME LABEL      record whether that connection has a reply, and which
 """
 
 from __future__ import annotations
 
-import runpy
-import socket
-import sys
-from select import select
-from time import sleep
-from typing import Any
-from unittest.mock import patch
+import argparse
+import shlex
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
 
-TIMEOUT_S = 30
+from ..wire import Connection, NoReply, Reply
+
+_COMMANDS = Path(__file__).with_name("commands.txt")
+_HOST = "127.0.0.1"
+_PAUSE_S = 0.02
+_BLOCKED_S = 0.3  # Longer than any timeout of a command.
 
 
-def catch_up() -> None:
+def record(port: int, protocol: int) -> Iterator[str]:
+    """Yield the lines of a recording."""
+    connect = partial(Connection, _HOST, port, protocol)
+    blocked: dict[str, Connection] = {}
+    with connect() as client, ExitStack() as stack:
+        for line in filter(None, _COMMANDS.read_text().splitlines()):
+            match shlex.split(line):
+                case ["##", *_]:
+                    client.call(b"FLUSHALL")
+                    yield from ("", line)
+                case ["setup", *words]:
+                    client.call(*map(str.encode, words))
+                case ["pause"]:
+                    time.sleep(_PAUSE_S)
+                case ["block", name, *words]:
+                    blocked[name] = stack.enter_context(connect())
+                    blocked[name].send(*map(str.encode, words))
+                    _catch_up(port)
+                case ["read", name, *label]:
+                    yield f"   {' '.join(label)} < {_read(blocked[name], port)}"
+                case ["~", *words]:
+                    yield from (f"~{each}" for each in _call(client, words))
+                case words:
+                    yield from _call(client, words)
+
+
+def _call(client: Connection, words: Sequence[str]) -> Iterator[str]:
+    yield f"> {' '.join(words)}"
+    yield f"< {_shown(client.call(*map(str.encode, words)))}"
+
+
+def _read(client: Connection, port: int) -> str:
+    try:
+        return _shown(client.read(_BLOCKED_S))
+    except NoReply:
+        _catch_up(port)
+    return _shown(client.read()) if client.has_reply() else "(still blocked)"
+
+
+def _shown(reply: Reply) -> str:
+    return repr(reply.raw)[2:-1]
+
+
+def _catch_up(port: int) -> None:
     """A new connection is accepted after all earlier ones. Its first request may be
     read together with theirs, but not its second."""
-    with (
-        socket.create_connection(("127.0.0.1", int(sys.argv[1])), TIMEOUT_S) as server,
-        server.makefile("rb") as replies,
-    ):
-        for _ in range(2):
-            server.sendall(b"PING\r\n")
-            replies.readline()
-
-
-def sleep_and_catch_up(seconds: float) -> None:
-    sleep(seconds)
-    catch_up()
-
-
-def select_and_catch_up(readers: Any, writers: Any, errors: Any, seconds: float) -> Any:
-    select(readers, writers, errors, seconds)
-    catch_up()
-    return select(readers, writers, errors, 0)
+    with Connection(_HOST, port) as client:
+        client.call(b"PING")
+        client.call(b"PING")
 
 
 if __name__ == "__main__":
-    del sys.argv[0]
-    with (
-        patch("time.sleep", sleep_and_catch_up),
-        patch("select.select", select_and_catch_up),
-    ):
-        runpy.run_path(sys.argv[0], run_name="__main__")
+    parser = argparse.ArgumentParser(description="Flush a server, and record replies.")
+    parser.add_argument("port", type=int)
+    parser.add_argument("protocol", type=int, choices=(2, 3))
+    print(*record(**vars(parser.parse_args())), sep="\n")
