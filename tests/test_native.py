@@ -52,6 +52,7 @@ def test_ids_are_packed(ids: list[int]) -> None:
     assert native().pack_ids(ids) == b"".join(map(pack_id, ids))
 
 
+@pytest.mark.slow
 @given(st.integers(1, 2**64 - 2), st.permutations([-1, 0, 1, 2, 2**64 - 1, 2**64]))
 def test_ids_at_both_ends_of_a_millisecond(ms: int, steps: list[int]) -> None:
     ids = [(ms << 64) + step for step in steps]

@@ -171,6 +171,7 @@ def test_output_may_be_closed_or_full(call: str, server: ServerProcess) -> None:
     assert end(">/dev/full") == (1, full)
 
 
+@pytest.mark.slow
 def test_a_backup_to_a_closed_output_fails(server: ServerProcess) -> None:
     with process(["backup", server.url, "-"], ">&-") as run:
         said = run.communicate(timeout=60)[1]

@@ -19,6 +19,7 @@ from tests.support.wire import Wire
 ALLOW = f"--store-allow={ALONE[0]}"
 
 
+@pytest.mark.slow
 def test_data_goes_to_postgresql_and_back(
     database: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

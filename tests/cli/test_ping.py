@@ -103,6 +103,7 @@ def test_a_socket_in_a_file_has_a_url_too(tmp_path: Path) -> None:
     assert "Connection refused" in why_not(f"unix://{path}")
 
 
+@pytest.mark.slow
 @needs("openssl")
 def test_an_encrypted_server_is_asked_with_the_options_of_redis_py(
     tmp_path: Path,

@@ -77,6 +77,7 @@ def test_tls_needs_no_certificate(tmp_path):
         assert not why_not("--ready", f"rediss://{HOST}:{port}")
 
 
+@pytest.mark.slow
 def test_a_long_script_is_no_hang_but_a_blocked_loop_is(tmp_path):
     flag = "--busy-reply-threshold=1"
     with ServerProcess.start(tmp_path, flag) as server, Wire(server.port) as wire:

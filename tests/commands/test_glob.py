@@ -110,6 +110,7 @@ def test_a_run_that_almost_matches_everywhere_is_searched_once() -> None:
     assert not any(match(b"a" * 100_000) for _ in range(100))
 
 
+@pytest.mark.slow
 def test_a_class_is_read_once_however_many_bytes_it_has() -> None:
     match = compiled(b"*[^%b]" % (b"a" * 1_000_000))
 

@@ -32,6 +32,7 @@ def search() -> Iterator[Search]:
         yield running
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_random_commands_are_answered_as_by_redis(
     search: Search, protocol: int

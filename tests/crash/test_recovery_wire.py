@@ -211,6 +211,7 @@ def test_an_entry_sent_again_after_a_crash_has_its_first_id(
         assert wire.call("XLEN", STREAM) == 1
 
 
+@pytest.mark.slow
 def test_no_crash_leaves_an_entry_without_its_idempotent_id(tmp_path: Path) -> None:
     """Killed with many on their way; then each is sent again, answered or not."""
     adds = [("XADD", STREAM, "IDMP", "shop", n, "*", "n", n) for n in range(5000)]

@@ -307,6 +307,7 @@ def test_a_standby_whose_primary_changes_disconnects_it():
         send_until_closed(client, ECHO)
 
 
+@pytest.mark.slow
 def test_short_replies_that_wait_take_little_more_than_their_size():
     def queue_replies(server):
         (connection,) = server.connections()

@@ -98,6 +98,7 @@ def check_each_kind(worker):
     assert started == ["broken", "broken", "flaky", "flaky", "plain", "soon"]
 
 
+@pytest.mark.slow
 @symfony
 def test_symfony_delays_retries_and_keeps_what_failed(tmp_path):
     with Site(tmp_path, "symfony") as site:
@@ -162,6 +163,7 @@ def test_laravel_delays_retries_and_reports_what_failed(tmp_path):
         assert site.call("ZCARD", "queues:default:delayed") == 1
 
 
+@pytest.mark.slow
 @laravel
 def test_a_killed_laravel_workers_job_runs_again(tmp_path):
     with Site(tmp_path, "laravel") as site:

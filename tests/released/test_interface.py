@@ -46,6 +46,7 @@ def test_an_own_command_names_the_first_release_that_had_it() -> None:
     assert own == {name: first.get(name, felixresp.__version__) for name in own}
 
 
+@pytest.mark.slow
 def test_the_module_tells_its_version() -> None:
     assert isinstance(felixresp.__version__, str)
     assert version_told_by("-m", "felixresp").split()[:2] == [

@@ -24,6 +24,7 @@ def has_save_point(directory) -> bool:
         return is_save_point(b"state", txn.get(b"state"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new_tables", [(), ("new1", "new2", "new3")])
 def test_it_opens_whole_also_in_a_release_with_more_tables(
     tmp_path, monkeypatch, new_tables

@@ -119,6 +119,7 @@ def test_a_link_of_version_1_has_its_report_and_its_timeout(cluster, monkeypatch
     assert decode_report(old).version == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["kill", "user", "limit", "timeout"])
 def test_a_client_that_does_not_read_leaves_the_router(cluster, monkeypatch, how):
     monkeypatch.setattr(idle, "_GRACE_MS", 0)

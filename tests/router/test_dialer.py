@@ -61,6 +61,7 @@ def test_a_shard_that_was_split_refuses_a_router_with_the_old_map():
         assert upper.connect().call("GET", UPPER) == b"1"
 
 
+@pytest.mark.slow
 def test_a_request_at_a_silent_owner_is_not_sent_to_the_next():
     with (
         shard(0, 1) as old,

@@ -84,6 +84,7 @@ def id_of(client):
     return client.call(b"CLIENT", b"ID").text.decode()
 
 
+@pytest.mark.slow
 def test_a_pipeline_over_both_shards_is_answered_in_order(rig):
     a, b = new_keys()
     lines = [f"INCR {key}" for _ in range(700) for key in (a, b, b)]
@@ -298,6 +299,7 @@ def test_output_that_is_not_read_waits_at_the_shard(rig):
     assert {len(client.read().text) for _ in range(100)} == {1_000_000}
 
 
+@pytest.mark.slow
 def test_a_client_may_send_a_long_pipeline_before_it_reads(rig):
     keys, client = new_keys(), rig.plain()
     value = b"v" * 30_000
@@ -396,6 +398,7 @@ def test_a_pop_that_the_router_could_not_send_is_put_back(rig):
     assert rig.shard(1).lrange(key, 0, -1) == [job]
 
 
+@pytest.mark.slow
 def test_a_pop_that_dies_with_the_router_is_put_back(rig):
     (_, key), client = new_keys(), rig.plain()
     client_id = id_of(client)
@@ -410,6 +413,7 @@ def test_a_pop_that_dies_with_the_router_is_put_back(rig):
     assert rig.plain().one(f"BLPOP {key} 30").endswith(b"job\r\n")
 
 
+@pytest.mark.slow
 def test_a_dead_shard_closes_only_the_clients_that_depend_on_it(rig):
     a, b = new_keys()
     idle, watching, waiting, whole = (rig.plain() for _ in range(4))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from tests.scenarios.world import World
 
 
@@ -28,6 +30,7 @@ def test_in_a_run_without_faults_no_delivery_starts_after_its_ack_returned() -> 
     assert world.group.activity.skipped == 0
 
 
+@pytest.mark.slow
 def test_under_random_kills_every_entry_is_accounted_for_and_no_ack_is_forgotten() -> (
     None
 ):

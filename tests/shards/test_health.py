@@ -23,6 +23,7 @@ def slots(wire):
     return [fields[b"cluster_" + name] for name in b"state slots_ok slots_fail".split()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", ["directory", "postgresql"])
 def test_a_silent_shard_has_failed_until_it_answers(store, request, tmp_path):
     url = request.getfixturevalue("database") if store == "postgresql" else None

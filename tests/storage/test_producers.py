@@ -108,6 +108,7 @@ steps = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(steps)
 @settings(max_examples=15)
 def test_what_is_given_up_in_time_is_given_up_after_a_restart(

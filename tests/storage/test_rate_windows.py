@@ -21,6 +21,7 @@ def tool(*words: object) -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", [ServerProcess.terminate, ServerProcess.kill])
 def test_a_standby_has_the_windows(database, tmp_path, end) -> None:
     flags = store_flags(database)
@@ -46,6 +47,7 @@ def test_a_standby_has_the_windows(database, tmp_path, end) -> None:
         assert quotas.work(fresh.port) == [0, 0]
 
 
+@pytest.mark.slow
 def test_a_backup_and_a_split_directory_have_the_windows(tmp_path) -> None:
     with ServerProcess.start(tmp_path / "old") as server:
         for key in KEYS:
@@ -59,6 +61,7 @@ def test_a_backup_and_a_split_directory_have_the_windows(tmp_path) -> None:
         assert [quotas.work(node.port, key=key) for key in KEYS] == [[2, 2]] * 2
 
 
+@pytest.mark.slow
 def test_a_repair_keeps_the_windows(tmp_path) -> None:
     with ServerProcess.start(tmp_path) as server:
         quotas.create(server.port)
@@ -74,6 +77,7 @@ def test_a_repair_keeps_the_windows(tmp_path) -> None:
         assert quotas.work(server.port) == [2, 2]
 
 
+@pytest.mark.slow
 def test_both_halves_of_a_split_in_postgresql_have_them(database, tmp_path) -> None:
     keys = key_in(0, 4), key_in(2, 4)
     with Node(tmp_path, store=database) as node:

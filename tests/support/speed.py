@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from core_build.machine import parallel_jobs
 from tests.support.repository import ROOT
 from tests.support.server_process import SETTINGS, ServerProcess
 
@@ -47,8 +48,8 @@ def _has_room_in_memory() -> bool:
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_xdist_auto_num_workers() -> int:
-    """Many tests wait more than they compute."""
-    return min(3 * (os.cpu_count() or 1), 16)
+    """Many tests wait more than they compute. Affinity and quotas count."""
+    return min(3 * parallel_jobs(), 16)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -18,6 +18,9 @@ def test_marked(): raise SystemError
 
 def test_asking(): require("chromedriver"); raise SystemError
 
+@needs("redis-cli", "chromedriver")
+def test_with_two(): raise SystemError
+
 @needs("present")
 def test_that_runs(): require("present")
 """
@@ -27,8 +30,8 @@ MODULE = "import pytest; pytest.importorskip('no_such_module')"
 @pytest.mark.parametrize(
     ("options", "status", "summary"),
     [
-        ([], 0, "1 passed, 3 skipped"),
-        (["--no-skips"], 1, "1 failed, 1 passed, 2 errors"),
+        ([], 0, "1 passed, 4 skipped"),
+        (["--no-skips"], 1, "1 failed, 1 passed, 3 errors"),
     ],
 )
 def test_a_skip_names_the_package_and_fails_in_ci(tmp_path, options, status, summary):
@@ -40,8 +43,7 @@ def test_a_skip_names_the_package_and_fails_in_ci(tmp_path, options, status, sum
         "-m",
         "pytest",
         "-p",
-        "tests.support.no_skips",
-        "-ra",
+        "tests.support.skips",
         *options,
     ]
 
@@ -64,3 +66,6 @@ def test_a_skip_names_the_package_and_fails_in_ci(tmp_path, options, status, sum
     assert summary in done.stdout
     assert "needs redis-cli: apt-get install redis-tools" in done.stdout
     assert "needs chromedriver: apt-get install chromium-driver" in done.stdout
+    if not options:
+        assert done.stdout.count("redis-cli") == 1
+        assert "2 skipped, needs redis-cli" in done.stdout

@@ -55,6 +55,7 @@ def skipped(copy):
     return sorted(re.findall("^skipped (.*?): ", copy.left, re.MULTILINE))
 
 
+@pytest.mark.slow
 @routes(*ROUTES)
 def test_collections_of_any_size_follow_their_source(kinds, pair, tmp_path):
     source, target = pair(*kinds)

@@ -149,6 +149,7 @@ def test_the_targets_defaults_apply_after_a_copy_from_redis(pair, tmp_path):
     assert as_dict(there("XCFGGET", "jobs"))[b"max-backlog"] == 1
 
 
+@pytest.mark.slow
 def test_what_the_target_appends_by_itself_is_no_foreign_change(pair, tmp_path):
     """The source is paused, as during a switch, so its entries do not come due."""
     source, target = pair(FELIXRESP, FELIXRESP)

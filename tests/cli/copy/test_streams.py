@@ -87,6 +87,7 @@ def go_on(ask: Raw) -> None:
     ask("SET", "none yet", "a string now")
 
 
+@pytest.mark.slow
 @routes((OLD, FELIXRESP), (FELIXRESP, OLD), (FELIXRESP,) * 2, (OLD,) * 2)
 def test_a_copy_is_as_its_source_and_follows_it(
     kinds: tuple[str, str], pair: Pair, tmp_path: Path
@@ -176,6 +177,7 @@ def test_a_long_run_prints_its_progress(pair: Pair, tmp_path: Path) -> None:
     assert "keys: 1, entries added: 2" in copy.left.splitlines()
 
 
+@pytest.mark.slow
 def test_a_run_goes_on_where_the_one_before_stopped(
     start: Start, tmp_path: Path
 ) -> None:

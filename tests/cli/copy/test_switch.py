@@ -153,6 +153,7 @@ def check(workload: Workload) -> None:
         assert client.xlen("jobs") == len(workload.accepted)
 
 
+@pytest.mark.slow
 def test_work_moves_to_felixresp(tmp_path: Path) -> None:
     with ExitStack() as stack:
         redis = stack.enter_context(ServerProcess.start_redis(tmp_path))

@@ -79,6 +79,7 @@ def test_no_pattern_is_compared_with_a_very_long_name(driver: Driver) -> None:
     assert driver.run(f"PUBLISH {name}x m") == 1
 
 
+@pytest.mark.slow
 def test_the_names_a_connection_listens_to_take_bounded_memory(driver: Driver) -> None:
     name = b"x" * 2**24
     names = [b"%d%b" % (number, name) for number in range(4)]

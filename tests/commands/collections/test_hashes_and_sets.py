@@ -93,6 +93,7 @@ def test_sets_stay_right_while_one_command_packs_them_again(driver):
     assert driver.show("SDIFF b a c") == ["1", "4"]
 
 
+@pytest.mark.slow
 def test_a_jobs_hash_of_260_bytes_takes_at_most_600(driver):
     driver.keyspace.ledger.maintenance.unpacked.count_max = 10
     fields = [word for n in range(8) for word in (b"field-%d" % n, b"v" * 25)]
@@ -225,6 +226,7 @@ def test_a_changed_payload_is_refused_or_gives_a_sound_value(driver, setup):
     assert min(outcomes[True], outcomes[False]) > 5
 
 
+@pytest.mark.slow
 def test_a_union_or_difference_is_counted_up_to_the_limit(driver):
     random = Random(1)
     for key, size in (b"a", 900), (b"b", 300), (b"c", 2):

@@ -269,6 +269,7 @@ def test_a_user_sees_only_what_it_may_read(driver, rules, seen):
     assert set(tasks(driver, client=eve)) == seen
 
 
+@pytest.mark.slow
 def test_a_flood_of_names_takes_bounded_memory_and_hides_no_task(driver):
     stats = driver.keyspace.ledger.tasks
     stats.bytes_max = 100_000

@@ -67,6 +67,7 @@ def test_random_commands_give_the_replies_and_registers_of_redis(
     assert encodings == {0, 1}
 
 
+@pytest.mark.slow
 def test_a_counter_becomes_dense_when_it_does_in_redis(
     driver: Driver, redis: wire.Connection
 ) -> None:

@@ -380,6 +380,7 @@ def test_times_that_are_entered_again_leave_the_due_queues_small(
         assert max(len(due_queues.schedules), len(due_queues.cron_runs)) < 100
 
 
+@pytest.mark.slow
 def test_an_entry_takes_under_50_bytes_beside_the_cache() -> None:
     driver, count = Driver(), 10_000
     stream = driver.keyspace.create_stream(0, b"s")

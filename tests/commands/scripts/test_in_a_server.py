@@ -76,6 +76,7 @@ def check_undone(client: Wire) -> None:
     assert client.call("EXISTS", "s") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["journal", "memory late"])
 def test_a_script_that_runs_too_long_is_undone(tmp_path: Path, kind: str) -> None:
     store = STORES[kind](tmp_path)

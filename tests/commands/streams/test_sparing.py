@@ -226,6 +226,7 @@ def out_of_attempts(driver):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [182, 216, *range(SEED, SEED + rounds(6))])
 def test_no_trim_removes_an_entry_that_stays_without_sparing(driver, seed):
     chance, plain = Random(seed), Driver()

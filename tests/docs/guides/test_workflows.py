@@ -176,6 +176,7 @@ def test_a_refunded_order_is_never_shipped(orders, printed, shell):
     assert (orders.book_courier.call_count, orders.release.call_count) == (3, 2)
 
 
+@pytest.mark.slow
 def test_an_error_that_is_not_caught_undoes_nothing(orders, printed):
     orders.charge = Mock(side_effect=ConnectionError)
     orders.place_order.enqueue(19, "visa")

@@ -105,6 +105,7 @@ def restore(payload: bytes) -> tuple[Driver, str]:
     return driver, ""
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_a_payload_that_was_cut_or_changed_is_refused(data: st.DataObject) -> None:
     payload = data.draw(st.sampled_from([STREAM, STRING]))

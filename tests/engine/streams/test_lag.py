@@ -184,6 +184,7 @@ def test_an_id_that_comes_again_counts_again() -> None:
     assert world.poll() == [1, 2]
 
 
+@pytest.mark.slow
 def test_after_a_crash_with_more_than_usual_the_lag_is_right_after_some_looks() -> None:
     """Nobody else waits until 25,000 entries were looked for."""
     world = World(25_000, group_max_in_flight=10**6, group_max_poll_entries=10**6)

@@ -26,6 +26,7 @@ def queues(client):
         client.call("XCRON", "SET", key, "c", "@yearly", "FIELDS", "task", "t")
 
 
+@pytest.mark.slow
 def test_the_tools_cover_all_shards(tool):
     names = sorted(key.decode() for key in KEYS)
     found = json.loads(tool("reports.find", "order-17", "--json")[1])

@@ -94,6 +94,7 @@ def subscriber(server, *request):
     return client
 
 
+@pytest.mark.slow
 def test_every_shard_gets_each_message_once_and_in_order(shards):
     listeners = [subscriber(server, "SUBSCRIBE", "news") for server in shards]
     texts = [b"%d" % number for number in range(1500)] + [b"x" * MiB, b"last"]
@@ -106,6 +107,7 @@ def test_every_shard_gets_each_message_once_and_in_order(shards):
         assert listener.call("PING") == [b"pong", b""]
 
 
+@pytest.mark.slow
 @needs("openssl")
 def test_the_bus_uses_tls_where_that_is_on(mesh, tmp_path):
     authority = Authority(tmp_path)

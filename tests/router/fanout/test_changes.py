@@ -30,6 +30,7 @@ def users_at(node, shard, password=None):
     return ask(node.shard_port(shard), "ACL USERS", password=password)
 
 
+@pytest.mark.slow
 def test_changes_outlast_a_router_and_each_shard_of_a_directory(tmp_path):
     with Node(tmp_path, 2) as node, Wire(node.port) as admin:
         admin.call("CONFIG", "SET", "slowlog-max-len", 77, "requirepass", "old")

@@ -101,6 +101,7 @@ def rounded(reply):
     return re.sub(rb"(\$\d+\r\n|,)([\d.]+\.\d\d)\d*", rb"\2", reply, count=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resp", [2, 3])
 def test_the_overview_is_that_of_one_server_with_all_keys(resp, monkeypatch):
     monkeypatch.setattr(overview, "COUNT_MAX", 4)  # So that a page takes several.

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from felixresp.config import Settings
 from tests.router.fanout.conftest import SHARDS, keys_of_all
 from tests.server.running import RunningServer
@@ -30,6 +32,7 @@ def fill(client):
         )
 
 
+@pytest.mark.slow
 def test_the_commands_see_the_queues_of_all_shards(node, client, tool):
     fill(client)
 
@@ -45,6 +48,7 @@ def test_the_commands_see_the_queues_of_all_shards(node, client, tool):
         assert client.call("XDLQ", "LEN", key, "g") == 0
 
 
+@pytest.mark.slow
 def test_the_dashboard_and_its_metrics_cover_all_shards(node, client):
     fill(client)
 
@@ -57,6 +61,7 @@ def test_the_dashboard_and_its_metrics_cover_all_shards(node, client):
     assert f"\nfelixresp_dead_letters {SHARDS}.0" in metrics
 
 
+@pytest.mark.slow
 def test_copy_goes_into_shards_and_out_of_them(node, client, tool, tmp_path):
     def server():
         return RunningServer(MemoryStore(Settings()))

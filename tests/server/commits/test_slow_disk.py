@@ -76,6 +76,7 @@ def add_without_end(client: Peer, added: list[bytes]) -> None:
         added.append(client.call("XADD", "s", "*", "f", b"v" * 50_000))
 
 
+@pytest.mark.slow
 def test_everyone_is_answered_while_a_checkpoint_hangs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -88,6 +88,7 @@ def ask(wire: Wire, *words: str) -> Any:
         return str(error)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [MASTER, "another"])
 def test_answers_have_the_form_of_a_real_sentinels(
     name: str, real: int, alone: Server
@@ -163,6 +164,7 @@ def test_it_says_that_it_is_a_sentinel(alone: Server) -> None:
         assert named(wire.call("HELLO", 2))["mode"] == b"sentinel"
 
 
+@pytest.mark.slow
 def test_every_server_names_the_owner_and_all_that_live(
     start: Callable[[], Server],
 ) -> None:
@@ -232,6 +234,7 @@ def test_those_that_stood_by_tell_who_listens_of_the_new_master(
     assert heard == [(plain, matched)] * 2
 
 
+@pytest.mark.slow
 def test_clients_of_others_do_not_notice_the_end_of_one_that_stands_by(
     start: Callable[[], Server],
 ) -> None:

@@ -71,6 +71,7 @@ def setting(server: ServerProcess, name: str, login: str = "") -> str:
     return str(reply[name])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_what_was_set_is_there_on_the_next_owner(
     number: signal.Signals, start: Start
@@ -144,6 +145,7 @@ def test_a_flag_that_changed_since_wins(start: Start) -> None:
     assert setting(before, "tcp-keepalive", "first") == "7"
 
 
+@pytest.mark.slow
 def test_what_is_as_at_the_start_again_beats_no_later_flag(start: Start) -> None:
     owner = start()
     run(owner, "CONFIG SET timeout 6", "CONFIG SET timeout 0")
@@ -155,6 +157,7 @@ def test_what_is_as_at_the_start_again_beats_no_later_flag(start: Start) -> None
     assert not any("run time" in line for line in changed.lines)
 
 
+@pytest.mark.slow
 def test_users_of_an_acl_file_that_changed_since_are_those_of_the_file(
     start: Start, tmp_path: Path
 ) -> None:

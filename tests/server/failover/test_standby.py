@@ -69,6 +69,7 @@ def test_the_owner_knows_the_clients_that_others_pass_on(
     assert f"{host}:{port}" in shown
 
 
+@pytest.mark.slow
 def test_the_owner_tells_how_many_stand_by(start: Callable[[], ServerProcess]) -> None:
     owner, other = start(), start()
     with redis.Redis(port=owner.port) as client:

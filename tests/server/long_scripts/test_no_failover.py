@@ -74,6 +74,7 @@ def test_a_standby_does_not_take_over_and_passes_script_kill_on(
         assert caller.call("INCR", "n") == 1
 
 
+@pytest.mark.slow
 def test_heartbeats_go_on_during_one_long_call_of_a_library(
     tmp_path: Path, database: str
 ) -> None:

@@ -41,6 +41,7 @@ def test_primary_and_standby_have_it_everywhere(tmp_path, database, flags, expec
         assert backlogs(primary) == backlogs(standby) == [min(expected, LIMIT)] * 4
 
 
+@pytest.mark.slow
 def test_with_0_a_standby_still_accepts(tmp_path, database):
     flags = "--tcp-backlog=0", *store_flags(database)
     with (

@@ -135,6 +135,7 @@ def test_a_refused_client_frees_its_descriptor_before_the_next_comes() -> None:
         running.until(lambda server: server.connections_rejected == 20)
 
 
+@pytest.mark.slow
 def test_who_does_not_read_a_large_value_has_no_copy_of_it() -> None:
     with RunningServer(MemoryStore(Settings())) as running:
         other = running.connect()
@@ -161,6 +162,7 @@ def test_who_does_not_read_a_large_value_has_no_copy_of_it() -> None:
         assert len(read_to_end(client)) == 3 * size
 
 
+@pytest.mark.slow
 def test_many_small_replies_leave_some_at_a_time() -> None:
     with RunningServer(MemoryStore(Settings())) as running:
         other = running.connect()

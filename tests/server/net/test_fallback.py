@@ -70,6 +70,7 @@ def test_a_wait_ends_with_its_client_or_its_deadline(running: RunningServer) -> 
     running.until_blocked(0)
 
 
+@pytest.mark.slow
 def test_a_client_that_does_not_read_stops_being_served_until_it_does(
     running: RunningServer,
 ) -> None:
@@ -88,6 +89,7 @@ def test_a_client_that_does_not_read_stops_being_served_until_it_does(
     assert read_to_end(client) == reply * 500 + b"+OK\r\n"
 
 
+@pytest.mark.slow
 def test_a_long_answer_drains(running: RunningServer) -> None:
     client = running.connect()
     ids = [b"%d-1" % number for number in range(1, 3001)]

@@ -98,6 +98,7 @@ def test_small_replies_that_nobody_reads_add_up(running: RunningServer) -> None:
     running.until(lambda server: len(server.connections()) == 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["normal", "pubsub"])
 def test_the_soft_limit_leaves_time_to_read(
     running: RunningServer, capfd: pytest.CaptureFixture[str], kind: str

@@ -134,6 +134,7 @@ def test_an_ack_behind_many_requests_or_of_a_new_client_wins_too() -> None:
         assert entry_ids(bob.read()) == [b"3-1"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("alice")
 def test_who_sends_without_end_does_not_keep_claims_from_ending(
     running: RunningServer,
@@ -158,6 +159,7 @@ def test_who_sends_without_end_does_not_keep_claims_from_ending(
         thread.join()
 
 
+@pytest.mark.slow
 def test_nobody_waits_while_much_is_served_that_came_before_a_deadline() -> None:
     with RunningServer(MemoryStore(Settings())) as running:
         waits, other = running.connect(), running.connect()

@@ -79,6 +79,7 @@ def test_redis_cli_is_served(
     assert told.stdout == "PONG\n", told.stderr
 
 
+@pytest.mark.slow
 def test_redis_py_sends_and_gets_megabytes(
     server: ServerProcess, authority: Authority, worker: Identity
 ) -> None:

@@ -70,6 +70,7 @@ def options(authority: Authority) -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow
 def test_a_client_is_passed_on_and_goes_on_with_the_next_owner(
     start: Callable[..., Started], options: dict[str, Any]
 ) -> None:

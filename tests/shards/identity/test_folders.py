@@ -240,6 +240,7 @@ def test_a_wrong_folder_among_old_ones_is_refused(data, mistake, refusal):
     assert read_identity(data / "shard-0") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_adopting", [False, True])
 def test_folders_may_have_been_split_by_the_earlier_release(data, is_adopting):
     kept = {path: path.read_bytes() for path in data.glob("*/identity.json")}

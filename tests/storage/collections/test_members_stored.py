@@ -183,11 +183,13 @@ class Model:
         self.harness.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_random_changes_survive_cuts_failures_and_crashes(tmp_path, seed):
     Model(JournalHarness(tmp_path, small(**SETTINGS)), seed).run(500)
 
 
+@pytest.mark.slow
 def test_so_they_do_in_postgresql(database):
     Model(PostgresHarness(database, small(**SETTINGS)), 9).run(100)
 

@@ -53,6 +53,7 @@ def check(port, originals, said):
     assert {kind for _, kind in named} == set(KINDS.values())
 
 
+@pytest.mark.slow
 def test_a_backup_has_the_rest_and_keeps_the_last_whole_one(
     directory, originals, tmp_path
 ):
@@ -99,6 +100,7 @@ def test_a_move_has_the_rest(directory, originals, tmp_path):
         check(new.port, originals, said)
 
 
+@pytest.mark.slow
 def test_a_split_has_the_rest(directory, originals):
     damage(directory)
 

@@ -87,6 +87,7 @@ def is_named(fact, said, kept_keys, checkpointed):
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("round_", range(ROUNDS))
 @pytest.mark.parametrize("kind", faults.KINDS)
 def test_damage_is_never_silent(kind, round_, originals, tmp_path):

@@ -100,6 +100,7 @@ def test_a_silent_standby_keeps_no_frames(harness, standby):  # noqa: ARG001
     assert frames(harness) == []
 
 
+@pytest.mark.slow
 def test_replay_reads_payloads_that_a_checkpoint_has_deleted_since(harness, standby):
     harness.add(4)
     harness.trim(7)
@@ -109,6 +110,7 @@ def test_replay_reads_payloads_that_a_checkpoint_has_deleted_since(harness, stan
     assert_takes_over(standby, harness)
 
 
+@pytest.mark.slow
 def test_a_compaction_without_frames_is_not_missed(harness, standby):
     driver = Stored(harness)
     for _ in range(4):
@@ -123,6 +125,7 @@ def test_a_compaction_without_frames_is_not_missed(harness, standby):
     assert_takes_over(standby, harness)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_ahead", [False, True])
 def test_a_list_gets_the_primarys_chunks(harness, standby, is_ahead):
     """A pop opens a chunk, which the checkpoint deletes. Replay only masks it."""
@@ -158,6 +161,7 @@ def test_idempotent_ids_get_the_primarys_numbers(harness, standby):
     assert query(harness.url, "select from felixresp.record where part = 'iids'") == []
 
 
+@pytest.mark.slow
 def test_chunks_that_only_the_primary_had_are_deleted_with_their_list(harness, standby):
     driver = Stored(harness)
     driver.call("LPUSH", "list", *range(200))
@@ -175,6 +179,7 @@ def test_chunks_that_only_the_primary_had_are_deleted_with_their_list(harness, s
     assert_takes_over(standby, harness)
 
 
+@pytest.mark.slow
 def test_what_only_the_checkpoint_knows_is_taken_from_it(harness, standby):
     driver = Stored(harness)
     driver.call("RPUSH", "list", "a", "b")
@@ -192,6 +197,7 @@ def test_what_only_the_checkpoint_knows_is_taken_from_it(harness, standby):
     assert (group.paused_ms, group.consumers[b"alice"].seen_ms) == (5000, 5000)
 
 
+@pytest.mark.slow
 def test_lost_connections_cost_no_load(harness, standby):
     harness.add(1)
     standby.catch_up()

@@ -2,6 +2,8 @@
 
 from contextlib import ExitStack, suppress
 
+import pytest
+
 from tests.support.postgresql import execute, query, store_flags
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import until
@@ -28,6 +30,7 @@ def logged(server, words):
     return any(words in line for line in server.lines)
 
 
+@pytest.mark.slow
 def test_a_standby_loads_again_by_itself_and_then_takes_over(database, tmp_path):
     flags = store_flags(database)
     with ExitStack() as stack:

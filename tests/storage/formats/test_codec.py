@@ -91,10 +91,13 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     changes.ScriptDropped: {"origin": st.integers(0, 2), "name": texts},
     changes.Swapped: {"first": dbs, "second": dbs},
     changes.ExpirySet: {"expire_ms": st.none() | times},
-    changes.Edited: {"op": st.integers(0, 255), "words": st.lists(texts, max_size=5)},
+    changes.Edited: {
+        "op": st.integers(1, Hash.LAST_OP),
+        "words": st.lists(texts, max_size=5),
+    },
     changes.UnconfirmedPop: {
         "number": counts,
-        "op": st.integers(0, 255),
+        "op": st.integers(1, Hash.LAST_OP),
         "words": st.lists(texts, max_size=5),
     },
     changes.PopsCleared: {"numbers": st.lists(counts, max_size=5)},

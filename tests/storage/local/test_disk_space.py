@@ -78,6 +78,7 @@ def fill(harness: JournalHarness) -> int:
             return taken
 
 
+@pytest.mark.slow
 def test_a_small_disk_is_used_with_default_settings(tmp_path: Path) -> None:
     harness, disk = on_disk(tmp_path, 60 * MiB)
 
@@ -130,6 +131,7 @@ def test_a_burst_that_no_tick_interrupts_ends_nothing(
     harness.store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_large", [False, True])
 def test_a_change_that_no_disk_of_this_size_takes_is_undone(
     tmp_path: Path, is_large: bool

@@ -128,6 +128,7 @@ def test_a_write_ends_with_a_page_or_with_its_segment(tmp_path: Path) -> None:
 # --- a torn end
 
 
+@pytest.mark.slow
 def test_a_torn_last_frame_is_cut_wherever_it_tore(
     harness: JournalHarness, tmp_path: Path
 ) -> None:
@@ -147,6 +148,7 @@ def test_a_torn_last_frame_is_cut_wherever_it_tore(
         copy.store.close()
 
 
+@pytest.mark.slow
 def test_a_damaged_byte_of_the_last_frame_cuts_it(
     harness: JournalHarness, tmp_path: Path
 ) -> None:
@@ -659,6 +661,7 @@ def test_a_first_start_that_is_killed_at_any_step_starts_again(tmp_path: Path) -
         copy.store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begun", [False, True])
 def test_a_kill_at_any_step_loses_nothing_that_was_answered(
     tmp_path: Path, begun: bool

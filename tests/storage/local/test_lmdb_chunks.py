@@ -76,6 +76,7 @@ def test_entries_take_little_more_than_their_size(
     harness.store.close()
 
 
+@pytest.mark.slow
 def test_what_is_trimmed_gives_its_slices_back(tmp_path: Path) -> None:
     harness = JournalHarness(tmp_path, Settings(checkpoint_bytes=2**30))
     harness.open()
@@ -94,6 +95,7 @@ def test_what_is_trimmed_gives_its_slices_back(tmp_path: Path) -> None:
     harness.store.close()
 
 
+@pytest.mark.slow
 def test_scattered_slices_are_deleted_as_space_allows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

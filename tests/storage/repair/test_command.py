@@ -51,6 +51,7 @@ def refusal(directory: Path) -> str:
     return str(raised.value)
 
 
+@pytest.mark.slow
 def test_nothing_changes_before_a_yes(stopped):
     Layout(stopped).ruin("values", b"outcome-jobs-1-17")
     before, line = files_of(stopped), "dropped: string 'result:jobs-1-17'"
@@ -70,6 +71,7 @@ def test_nothing_changes_before_a_yes(stopped):
     assert "is intact" in run(stopped, "--yes").stdout
 
 
+@pytest.mark.slow
 def test_a_url_is_refused_without_its_password():
     result = run("postgresql://ann:secret@localhost/jobs")
 
@@ -78,6 +80,7 @@ def test_a_url_is_refused_without_its_password():
     assert "secret" not in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     sorted(
@@ -94,6 +97,7 @@ def test_what_any_release_left_is_intact(tmp_path, name):
     assert data_of(tmp_path) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", ["meta", "state"])
 def test_a_store_that_was_killed_in_a_large_checkpoint(tmp_path, table):
     (directory := tmp_path / "data").mkdir()
@@ -157,6 +161,7 @@ def test_new_files_get_the_owner_and_mode_of_the_old(killed):
         assert path.is_dir() or path.stat().st_mode & 0o777 == 0o640
 
 
+@pytest.mark.slow
 def test_after_a_kill_at_any_step_a_rerun_finishes(killed, tmp_path, monkeypatch):
     before, copies = contents(killed), []
     flip(*find_in_journal(killed, b"jobs-2-20"))
@@ -196,6 +201,7 @@ def test_the_map_and_the_identities_replace_each_other(sharded, name, is_missing
     assert finish_map_change(sharded) == before
 
 
+@pytest.mark.slow
 def test_misplaced_folders_are_refused(sharded):
     assert "is the folder of one shard" in refusal(sharded / "shard-1")
     shutil.rmtree(sharded / "shard-1")
@@ -206,6 +212,7 @@ def test_misplaced_folders_are_refused(sharded):
     assert "keys of other shards" in refusal(sharded)
 
 
+@pytest.mark.slow
 def test_substitute_keys_stay_in_their_shard(sharded):
     with opened(sharded / "shard-1"):
         pass

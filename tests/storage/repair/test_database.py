@@ -43,6 +43,7 @@ def repaired(directory: Path, before: Contents) -> tuple[str, Contents]:
     return report, after
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_in_any_table_is_corrected(stopped, layout, before):
     tables = layout.records.keys() - {"main", "free"}
     for table in tables:

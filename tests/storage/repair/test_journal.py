@@ -24,6 +24,7 @@ def before(samples: Path) -> Contents:
     return contents(samples / "killed")
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_and_a_lost_salt_cost_nothing(killed, before):
     flip(*find_in_journal(killed, b"jobs-2-20"))
     overwrite(find_in_journal(killed, b"jobs-3-20")[0], 0, bytes(512))
@@ -35,6 +36,7 @@ def test_a_flipped_bit_and_a_lost_salt_cost_nothing(killed, before):
     assert after == before
 
 
+@pytest.mark.slow
 def test_the_frames_after_a_ruined_one_are_kept(killed, before):
     flip(*find_in_journal(killed, b"jobs-2-20"), 0xFF)
 
@@ -49,6 +51,7 @@ def test_the_frames_after_a_ruined_one_are_kept(killed, before):
             assert state == before.states[job]
 
 
+@pytest.mark.slow
 def test_a_lost_delivery_is_no_ack(killed, before):
     flip(*find_in_journal(killed, b"worker-2"), 0xFF)
 
@@ -58,6 +61,7 @@ def test_a_lost_delivery_is_no_ack(killed, before):
     assert "repeated: group 'a' of stream 'jobs': entries" in report
 
 
+@pytest.mark.slow
 def test_after_a_gap_no_pop_takes_another_element(killed, before):
     flip(*find_in_journal(killed, b"element-2-0"), 0xFF)
 
@@ -67,6 +71,7 @@ def test_after_a_gap_no_pop_takes_another_element(killed, before):
     assert "repeated: list 'list': a pop or removal is undone (2 times)" in report
 
 
+@pytest.mark.slow
 def test_a_stream_whose_creation_is_lost_keeps_its_later_entries(killed, before):
     flip(*find_in_journal(killed, b"first-2"), 0xFF)
 
@@ -88,6 +93,7 @@ def test_a_missing_file_leaves_the_later_jobs(killed, before, missing):
     assert {job for job in before.places if b"-3-" in job} <= after.places.keys()
 
 
+@pytest.mark.slow
 def test_a_lost_end(killed, before):
     os.truncate(*find_in_journal(killed, b"short-3"))
 
@@ -97,6 +103,7 @@ def test_a_lost_end(killed, before):
     assert before.places.keys() - after.places.keys() == {b"short-3"}
 
 
+@pytest.mark.slow
 def test_the_journal_replaces_a_damaged_last_checkpoint(killed, before):
     layout = Layout(killed)
     layout.zero(*layout.pages["state"], *layout.pages["groups"])

@@ -58,6 +58,7 @@ def _damage(directory: Path, layout: Layout, random: Random) -> str:
     return f"{kind} {table} {path.name} {divmod(at, 4096)}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_random_damage(samples: Path, tmp_path: Path, seed: int) -> None:
     random = Random(seed)

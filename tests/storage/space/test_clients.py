@@ -32,6 +32,7 @@ def drain_backlog(client: Redis) -> int:
     return full
 
 
+@pytest.mark.slow
 def test_bgrewriteaof_shrinks_the_directory(tmp_path: Path) -> None:
     store = JournalStore(tmp_path, Settings(journal_segment_bytes=MiB))
     with RunningServer(store) as running, Redis(port=running.port) as client:

@@ -76,6 +76,7 @@ def all_rows(reader: Reader) -> Iterator[tuple[str, bytes, bytes]]:
     return ((name, *row) for name in NAMES for row in reader.rows(name))
 
 
+@pytest.mark.slow
 def test_a_kill_after_any_commit_loses_nothing(
     changed: JournalHarness, after_each_commit: Hook, tmp_path: Path
 ) -> None:

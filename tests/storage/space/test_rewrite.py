@@ -183,6 +183,7 @@ def test_the_space_of_a_backlog_comes_back(
     assert harness.describe() == before
 
 
+@pytest.mark.slow
 def test_half_empty_pages_are_filled(harness: JournalHarness) -> None:
     keyspace = harness.keyspace
     values = [keyspace.set_string(5, b"%d" % n, bytes(200)) for n in range(9000)]
@@ -241,6 +242,7 @@ def test_a_steady_load_is_not_rewritten(harness: JournalHarness) -> None:
     assert harness.store.statistics.rewrites.count == 0
 
 
+@pytest.mark.slow
 def test_a_kill_at_any_step_loses_nothing(
     drained: JournalHarness, disk: Watched, tmp_path: Path
 ) -> None:
@@ -297,6 +299,7 @@ def test_the_file_is_not_replaced_under_a_backup(drained: JournalHarness) -> Non
         assert list(all_rows(reader)) == stored
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commits", [0, 1])  # LMDB's two meta pages take turns.
 def test_another_process_may_have_the_old_file_open(
     drained: JournalHarness, commits: int
@@ -359,6 +362,7 @@ def test_save_and_a_stop_do_not_wait_for_the_copy(
     assert drained.store.statistics.rewrites.failures == 0
 
 
+@pytest.mark.slow
 def test_a_failed_copy_is_removed_and_tried_ever_more_rarely(
     drained: JournalHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -135,6 +135,7 @@ def test_text_is_cut_by_columns(text: str, columns: int, expected: str) -> None:
     assert width(found) <= columns
 
 
+@pytest.mark.slow
 @given(st.text(), st.integers(1, 40))
 def test_no_text_takes_more_columns(text: str, columns: int) -> None:
     assert width(truncate(text, columns)) <= columns

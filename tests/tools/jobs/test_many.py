@@ -106,6 +106,7 @@ def test_the_pages_of_a_queue_have_each_job_once_and_in_order(
         assert sorted(seen) == [*range(24), *range(100, 124)]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("shop")
 def test_one_click_selects_a_task_and_one_confirmation_runs_it(reader, redis):
     page = retrying(reader)
@@ -125,6 +126,7 @@ def test_one_click_selects_a_task_and_one_confirmation_runs_it(reader, redis):
     assert counts(redis, "owed") == [0, 7, 7, 7]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("shop")
 def test_ticked_rows_are_changed_in_their_own_partitions(reader, redis):
     page = retrying(reader)
@@ -298,6 +300,7 @@ def test_a_dead_letter_queue_that_may_grow_takes_all(call, redis):
     assert counts(redis, "dead-letters") == [10, 10, 10, 10]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("shop")
 def test_refused_permissions_are_in_the_account(reader, redis):
     rules = "on", ">pw", "~*", "+@consume"
@@ -320,6 +323,7 @@ def test_refused_permissions_are_in_the_account(reader, redis):
     assert counts(redis, "delayed") == [0, 0, 0, 10]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("shop")
 def test_a_long_action_shows_its_progress_and_can_be_stopped(
     reader, redis, monkeypatch
@@ -371,6 +375,7 @@ def test_a_signal_ends_an_action_after_its_batch(
     assert len(redis.keys("*:result:*")) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("shop")
 def test_one_job_is_found_and_enqueued_under_the_queues_name(call, reader, redis):
     job = json.loads(call(f"jobs show shop send-1-{KEYS[2]} --json"))
@@ -423,6 +428,7 @@ def test_a_call_takes_what_it_can_afford_and_spares_other_groups(redis):
         redis.execute_command("XJOB", "DEADLETTER", *change[2:], ticket)
 
 
+@pytest.mark.slow
 def test_changes_are_logged_by_the_batch_and_survive_a_kill(tmp_path, call):
     def state(redis):
         fields = "delayed", "lag", "dead-letters"

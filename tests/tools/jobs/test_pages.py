@@ -18,6 +18,7 @@ def tab(reader, state):
     return reader.get(f"/jobs?key=mail&state={state}")
 
 
+@pytest.mark.slow
 def test_each_state_has_its_list(reader, mail):
     first = reader.get(reader.get("/queue?key=mail").links["Jobs"])
     for state, id_ in mail.items():

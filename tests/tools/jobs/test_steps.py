@@ -101,6 +101,7 @@ def test_a_step_that_raised_is_shown_with_its_error(call, reader, redis, family)
     assert [step["error"] for step in shown] == [error, None]
 
 
+@pytest.mark.slow
 def test_a_dead_child_is_redriven_from_its_dead_parent(reader, redis):
     id_, children = suspended_parent(redis, 250)
     redis.execute_command("XNACK", "albums", "workers", "FATAL", "IDS", 1, id_)

@@ -138,6 +138,7 @@ def test_a_cancel_needs_no_permission_for_a_join_that_has_ended(shop, server, re
     cancel_as_producer(server, redis, shop.place("lenient waits"), "orders")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("outage")
 @pytest.mark.parametrize(
     "line",
@@ -163,6 +164,7 @@ def test_orphans_are_left_out_unless_included(shop, call, monkeypatch, line):
     assert shop.recover() == sorted(WANTED + ORPHANS)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("outage")
 @pytest.mark.parametrize("search", ["", "&q=charge&count=10"])
 def test_the_dashboard_leaves_orphans_out_unless_included(shop, reader, redis, search):
@@ -213,6 +215,7 @@ def test_a_failure_is_caught_during_the_question(
     assert shop.recover() == []
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("outage")
 @pytest.mark.parametrize(
     ("keys", "charged"),
@@ -254,6 +257,7 @@ def test_a_field_parent_of_another_kind_makes_no_orphan(redis, call):
     assert call("dead redrive pay --all --yes") == "2 redriven.\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [
@@ -310,6 +314,7 @@ def restarting(entry_id):
     return change.run()
 
 
+@pytest.mark.slow
 def test_an_interrupted_restart_can_be_repeated(shop, call):
     for trips in count(0, 2):
         shop.is_up = False

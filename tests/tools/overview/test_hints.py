@@ -32,6 +32,7 @@ def fail_a_job(client, queue):
     ask("XNACK", queue, "my group", "FATAL", "IDS", 1, "1-0", "REASON", "bounced")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("queue", ["it's $mail *", "-mail", "redis://mail"])
 def test_printed_hints_run_in_the_same_database(server, second, queue):
     fail_a_job(second, queue)

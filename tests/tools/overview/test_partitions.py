@@ -63,6 +63,7 @@ def test_the_tools_order_states_as_the_server_does():
     assert [name.decode() for name in STATES.values()] == list(queues.STATES)
 
 
+@pytest.mark.slow
 def test_a_bounce_in_each_partition_is_one_finding_behind_greater_harm(mail):
     for key in KEYS:
         fail(mail, key, 1)
@@ -84,6 +85,7 @@ def test_a_bounce_in_each_partition_is_one_finding_behind_greater_harm(mail):
     assert "Jobs failing" in mail.page("/queue?key=sync").text
 
 
+@pytest.mark.slow
 def test_queues_are_sorted_filtered_and_paged_as_one(mail):
     for key in ("mail", *KEYS):
         fail(mail, key, 1, "FAIL")
@@ -104,6 +106,7 @@ def test_queues_are_sorted_filtered_and_paged_as_one(mail):
     assert mail.page("/").links["9"] == "/jobs?key=mail&group=g&state=retrying"
 
 
+@pytest.mark.slow
 def test_reasons_of_retries_are_added_up_to_a_limit(mail, monkeypatch):
     for count, key in enumerate(KEYS[:3], 1):
         fail(mail, key, count, "FAIL", "timeout")
@@ -130,6 +133,7 @@ def test_programs_still_get_streams(mail):
     assert mail.metrics()[f"group_dead_letters g {KEYS[0]}"] == 2
 
 
+@pytest.mark.slow
 def test_a_partly_paused_queue_says_so_and_is_resumed_whole(mail):
     mail.ask(f"XGROUP PAUSE {KEYS[0]} g", f"XADD {KEYS[1]} * to ann")
     assert "Partly paused" in mail.call("queues")  # No job waits for it.
@@ -173,6 +177,7 @@ def test_pause_takes_the_name_or_a_partition(mail):
     assert "no group nobody; it has g" in mail.call("pause mail nobody --yes", 1)
 
 
+@pytest.mark.slow
 def test_the_pages_of_dead_letters_have_each_once(mail):
     for key in (*KEYS, "mail", "mail:{99}"):
         fail(mail, key, 5, reason=f"bounced in {len(key)} s")
@@ -191,6 +196,7 @@ def test_the_pages_of_dead_letters_have_each_once(mail):
     assert times == sorted(times, reverse=True)
 
 
+@pytest.mark.slow
 def test_one_confirmation_retries_a_reason_in_all_partitions(mail):
     for key in KEYS:
         fail(mail, key, 3, reason="timeout")
@@ -206,6 +212,7 @@ def test_one_confirmation_retries_a_reason_in_all_partitions(mail):
     assert dead(mail) == [0, 0, 0, 0, 0, 1, 0, 0]
 
 
+@pytest.mark.slow
 def test_the_dead_letters_of_a_task_are_not_those_that_mention_it(mail):
     for key in KEYS[:2]:
         for at, task in enumerate(("send_receipt", "send", "bill"), 1):
@@ -224,6 +231,7 @@ def test_the_dead_letters_of_a_task_are_not_those_that_mention_it(mail):
     assert mail.call("dead list mail --json").count("send_receipt") == 2
 
 
+@pytest.mark.slow
 def test_an_id_means_the_job_of_one_partition(mail):
     for key in KEYS[:3]:
         fail(mail, key, 2)
@@ -269,6 +277,7 @@ def test_a_user_changes_and_sees_only_the_partitions_allowed(mail):
     assert mail.call("dead discard mail g --all --yes") == "2 discarded."
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("how", "told"), [("FAIL", "retrying"), ("FATAL", "dead")])
 def test_nothing_reassures_beside_failed_jobs(mail, how, told):
     fail(mail, KEYS[0], 1, how)

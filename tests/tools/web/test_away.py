@@ -14,6 +14,7 @@ from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.reader import Reader
 
 
+@pytest.mark.slow
 def test_the_last_figures_stay_and_say_how_old_they_are(tmp_path: Path) -> None:
     with ServerProcess.start(tmp_path) as server, Reader(server.url) as reader:
         with Redis(HOST, server.port) as redis:

@@ -13,6 +13,7 @@ from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.process import pages
 
 
+@pytest.mark.slow
 def test_it_serves_the_pages_until_it_is_told_to_end(server: ServerProcess) -> None:
     with pages(server.url) as address, urlopen(f"{address}/") as answer:
         assert answer.status == 200

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.support.certificates import Authority
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.tools.web.reader import Reader
 
 
+@pytest.mark.slow
 def test_over_tls_with_an_authority_of_ones_own(tmp_path: Path) -> None:
     authority, port = Authority(tmp_path), free_port()
     flags = "--tls-port", str(port), *authority.flags(authority.issue("server"))
