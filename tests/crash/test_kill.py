@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.crash import jobs, kill
 from tests.crash.load import Client
 from tests.server.running import STORES, RunningServer
 
 
+@pytest.mark.slow
 def test_nothing_answered_is_lost_when_the_server_is_killed_under_load() -> None:
     report = kill.run(kills=5)
 

@@ -27,7 +27,7 @@ USERS = ("--aclfile", "users.acl")
 STORES = [
     pytest.param(
         str(path.relative_to(HERE)),
-        marks=pytest.mark.slow if "shards" in path.name or "clean" in path.name else (),
+        marks=() if path.name == "killed.tar.gz" else pytest.mark.slow,
     )
     for ending in ("tar.gz", "backup", "sql.gz")
     for path in sorted(HERE.glob(f"*/*.{ending}"))

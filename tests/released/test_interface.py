@@ -22,6 +22,7 @@ def version_told_by(*arguments: str) -> str:
     return subprocess.run(command, capture_output=True, check=True, text=True).stdout
 
 
+@pytest.mark.slow
 def test_nothing_that_was_released_is_missing(tmp_path: Path) -> None:
     released = {line for path in RELEASED for line in path.read_text().splitlines()}
     missing = sorted(released - interface(tmp_path))

@@ -39,6 +39,7 @@ def test_the_node_at_fault_is_isolated(owners, dead, broken, isolated):
     assert {node.host for node in found} == set(isolated)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("named", [False, True])
 @pytest.mark.parametrize("seed", range(10))
 def test_shards_settle_on_the_other_nodes_and_return(seed, named):

@@ -64,6 +64,13 @@ def pytest_collection(session: pytest.Session):
         gc.enable()
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """PostgreSQL makes a test slow. The second mark lets a run add just these."""
+    if "postgresql" in item.fixturenames and not item.get_closest_marker("slow"):
+        item.add_marker("slow")
+        item.add_marker("postgresql")
+
+
 def pytest_runtest_logfinish() -> None:
     if gc.unfreeze is _UNFREEZE:
         _keep_frozen()

@@ -202,6 +202,7 @@ def test_changes_are_encoded_as_they_come_and_committed_in_order() -> None:
             assert client.call("GET", f"k{count}") == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("durability", "command"),
     [("interval 60000", "WAITAOF 1 0 0"), ("interval 60000", "SAVE"), ("none", "SAVE")],

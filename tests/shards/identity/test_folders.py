@@ -174,6 +174,7 @@ def test_new_volumes_may_be_mounted_beforehand(tmp_path):
     assert grow(tmp_path, 4) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("writes", range(5))
 @pytest.mark.parametrize("change", ["create", "adopt", "split"])
 def test_a_change_that_is_killed_is_finished_later(

@@ -272,6 +272,7 @@ def _plain(value: object) -> object:
     return value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", DURABLE, ids=lambda kind: kind.__name__)
 @given(data=st.data())
 def test_a_change_reads_back_as_it_was_written_and_is_refused_if_cut_short(

@@ -119,6 +119,7 @@ def journal(harness, change) -> None:
     harness.finish()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unknown", RECORDS)
 def test_a_record(stopped, unknown):
     rewrite(stopped, *RECORDS[unknown])

@@ -86,6 +86,7 @@ def test_a_slip_in_a_form_changes_nothing(reader, dead):
     assert dead() == ALL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["command", "page"])
 @pytest.mark.parametrize(
     "case",
