@@ -61,6 +61,7 @@ def pytest_collection(session: pytest.Session):
         return (yield)
     finally:
         _keep_frozen()
+        gc.set_threshold(5000)  # As in a server. Most objects die with their test.
         gc.enable()
 
 
