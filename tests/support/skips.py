@@ -5,9 +5,12 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 
 import pytest
+
+_FROM_DEBIAN = re.compile(r"needs (.+): apt-get install ([\w -]+)")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -25,14 +28,22 @@ def pytest_make_collect_report(collector: pytest.Collector):
 
 
 def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:
-    """One line for each missing program; -rs prints one for each place."""
+    """One command for all of Debian's packages; -rs prints a line for each place."""
     reasons = Counter(
         reason
         for report in terminalreporter.stats.get("skipped", ())
         for reason in report.longrepr[2].removeprefix("Skipped: ").split("; ")
     )
+    programs, packages = [], set()
     for reason, count in reasons.most_common():
-        terminalreporter.write_line(f"{count:4} skipped, {reason}")
+        if found := _FROM_DEBIAN.fullmatch(reason):
+            programs.append(f"{found[1]} ({count})")
+            packages.update(found[2].split())
+        else:
+            terminalreporter.write_line(f"Skipped ({count}): {reason}")
+    if programs:
+        terminalreporter.write_line(f"Skipped for lack of {', '.join(programs)}:")
+        terminalreporter.write_line(f"  apt-get install {' '.join(sorted(packages))}")
     if config.getoption("markexpr") == "not slow":
         terminalreporter.write_line("Slow tests are left out: -m slow runs them.")
 

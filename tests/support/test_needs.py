@@ -64,8 +64,11 @@ def test_a_skip_names_the_package_and_fails_in_ci(tmp_path, options, status, sum
 
     assert done.returncode == status, done.stdout
     assert summary in done.stdout
-    assert "needs redis-cli: apt-get install redis-tools" in done.stdout
-    assert "needs chromedriver: apt-get install chromium-driver" in done.stdout
-    if not options:
-        assert done.stdout.count("redis-cli") == 1
-        assert "2 skipped, needs redis-cli" in done.stdout
+    if options:
+        assert "needs redis-cli: apt-get install redis-tools" in done.stdout
+        assert "needs chromedriver: apt-get install chromium-driver" in done.stdout
+    else:
+        other, programs, command, _ = done.stdout.splitlines()[-4:]
+        assert "no_such_module" in other
+        assert programs == "Skipped for lack of redis-cli (2), chromedriver (2):"
+        assert command == "  apt-get install chromium-driver redis-tools"
