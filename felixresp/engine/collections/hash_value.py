@@ -63,7 +63,6 @@ class Hash(MemberCollection):
     TYPE: ClassVar[bytes] = b"hash"
     EVENT_CLASS: ClassVar[str] = "h"
     TAG: ClassVar[int] = 2
-    LAST_OP: ClassVar[int] = EXPIRE
     SMALL_MAX: ClassVar[int] = 512
     __slots__ = ("expiries",)
 

@@ -18,7 +18,6 @@ from felixresp.engine.collections.deltas import (
     BODY,
     LOGGED,
     PUT,
-    REMOVE,
     REMOVED,
     DeltaLog,
 )
@@ -45,7 +44,8 @@ class MemberCollection(Collection):
     """A subclass defines ``apply`` with PUT and REMOVE, by ``put`` and ``remove``."""
 
     SMALL_MAX: ClassVar[int] = 128  # As many members as Redis keeps in a listpack.
-    LAST_OP: ClassVar[int] = REMOVE
+    # A hash's EXPIRE. One limit for all three types, as a repair may guess the type.
+    LAST_OP: ClassVar[int] = 4
     WORDS: ClassVar[int] = 2  # For each member in a PUT.
     __slots__ = ("_log", "_members", "_packed")
 

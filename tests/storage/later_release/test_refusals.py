@@ -19,7 +19,7 @@ from felixresp.storage.formats.codec import encode_changes
 from felixresp.storage.local.store import JournalStore
 from tests.storage.harness import small
 from tests.storage.postgresql.harness import PostgresHarness
-from tests.storage.repair.samples import Layout
+from tests.storage.repair.samples import Layout, check, contents, repair
 from tests.storage.repair.test_command import data_of, refusal
 from tests.support.postgresql import execute
 from tests.support.server_process import ServerProcess
@@ -73,7 +73,7 @@ EDITED = struct.pack("<BQ", c.Edited.KIND, 50)
 CHANGES = {
     "kind of change 250": lambda _: b"\xfa" + bytes(20),
     "type 99": lambda _: created(99),
-    "operation 3": lambda _: created(4) + EDITED + pack_edit(3, [b"member"]),
+    "operation 5": lambda _: created(4) + EDITED + pack_edit(5, [b"member"]),
     "group mode 'shiny'": lambda group: encode_changes(
         [c.Configured(group, {"mode": "shiny"}, False, 0, 0)]
     ),
@@ -156,6 +156,32 @@ def test_a_table(stopped):
         txn.put(b"k", ROW)
 
     check_refusals(stopped, "table 'shiny'")
+
+
+@pytest.mark.slow
+def test_an_empty_table_does_not_prevent_a_repair(stopped):
+    with table(stopped, "shiny"):
+        pass
+    assert repair(stopped) == ""
+    before = contents(stopped)
+    Layout(stopped).ruin("values", b"outcome-jobs-1-17")
+
+    report = repair(stopped)
+
+    assert "result:jobs-1-17" in report
+    check(before, contents(stopped), report)
+
+
+@pytest.mark.slow
+def test_a_damaged_hash_that_looks_like_a_sorted_set_is_repaired(tmp_path):
+    fields = [word for n in range(2000) for word in (f"f{n}", f"{n:08}")]
+    with ServerProcess.start(tmp_path) as server, Wire(server.port) as wire:
+        wire.call("HSET", "sessions", *fields)
+        wire.call("HEXPIRE", "sessions", 9999, "FIELDS", 1, "f1")
+        server.terminate()
+    Layout(tmp_path).ruin("values", b"sessions")
+
+    assert "kept: keys: 1," in repair(tmp_path)
 
 
 def test_a_version_that_has_replaced_a_table(stopped):

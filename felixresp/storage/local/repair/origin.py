@@ -44,7 +44,9 @@ def refuse_foreign(folder: Path, commit: Commit) -> None:
         for _, _, nodes in commit.pages.walk(commit.meta.main):
             names = {node.key for node in nodes} or names
     if names > _OURS:
-        refuse_unknown_tables(str(path), (n.decode("latin-1") for n in names - _OURS))
+        empty = {name for name, t in (commit.tables or {}).items() if not t.entries}
+        unknown = names - _OURS - empty
+        refuse_unknown_tables(str(path), (name.decode("latin-1") for name in unknown))
     if len(names & _OURS) > len(names) // 2 and (len(names) > 2 or commit.tables):
         return
     if commit.meta.is_valid and _has_counts(commit):

@@ -69,6 +69,8 @@ class Salvage:
         self._progress = progress
         named = (commit.tables or {}).items()
         self._trees = {name.decode("latin-1"): tree for name, tree in named}
+        if self._trees.keys() > set(NAMES):  # A later release has left empty tables.
+            self._trees = {name: self._trees[name] for name in NAMES}
         self._is_read = bytearray(self._pages.count)
         self._is_free = commit.free_map()
         self._is_disputed = bytearray(self._pages.count)
