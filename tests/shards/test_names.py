@@ -152,14 +152,17 @@ def test_nodes_of_release_0_3_are_replaced_by_named_ones(tmp_path, database):
     def settled():
         return not any("standby" in line for line in shards_list(database)["warnings"])
 
+    def start_old(routers):
+        return stack.enter_context(
+            Node(tmp_path, 2, database, routers, wrapper=wrapper)
+        )
+
     with ExitStack() as stack:
-        old = [
-            stack.enter_context(Node(tmp_path, 2, database, routers, wrapper=wrapper))
-            for routers in (1, 0)
-        ]
+        old = [start_old(routers=1)]
         with Wire(old[0].port) as wire:
             for key in keys:
                 wire.call("SET", key, "kept")
+        old.append(start_old(routers=0))  # Its handover could close that connection.
         for node, name in zip(old, "ab", strict=True):
             until(settled)
             assert node.stop() == 0
