@@ -135,25 +135,27 @@ def _early(
 ) -> Iterator[str]:
     """A claim stands for its time, unless the server that knew of it crashed."""
     crashes = [event for event in events if not event.claims_stand]
-    visibility_ns = visibility_ms * 10**6
+    # The server rounds the time of a delivery down to a whole millisecond.
+    shortest_ns = (visibility_ms - 1) * 10**6
     claims: dict[bytes, Poll] = {}
     for poll in sorted(polls, key=lambda poll: poll.returned_ns):
         for entry_id in poll.ids:
             other, claims[entry_id] = claims.get(entry_id), poll
             if other is None:
                 continue
-            since_ns = other.started_ns
             # Held replies leave together, so the server may have run either poll first.
-            if (
-                poll.returned_ns >= since_ns + visibility_ns
-                or other.returned_ns >= poll.started_ns + visibility_ns
-            ):
-                continue
-            if not any(
+            apart_ns = max(
+                poll.returned_ns - other.started_ns, other.returned_ns - poll.started_ns
+            )
+            since_ns = min(other.started_ns, poll.started_ns)
+            if apart_ns < shortest_ns and not any(
                 crash.began_ns < poll.returned_ns and since_ns < crash.ended_ns
                 for crash in crashes
             ):
-                yield f"{entry_id.decode()} was handed out again while it was claimed"
+                yield (
+                    f"{entry_id.decode()} was handed out again within"
+                    f" {apart_ns / 10**6:.1f} ms, while it was claimed"
+                )
 
 
 def _finished_twice(acks: Iterable[Ack]) -> Iterator[str]:

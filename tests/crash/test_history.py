@@ -67,10 +67,10 @@ def test_an_entry_handed_out_while_it_is_claimed_is_noticed() -> None:
     history.polls.append(Poll(14, 15, (b"2-0",)))
     stop = Event("stop", 12, 13, claims_stand=True)
     crash = replace(stop, claims_stand=False)
-    message = "2-0 was handed out again while it was claimed"
+    message = "2-0 was handed out again within 0.0 ms, while it was claimed"
 
-    assert broken(history, FINAL, stop, visibility_ms=1) == [message]
-    assert broken(history, FINAL, crash, visibility_ms=1) == []
+    assert broken(history, FINAL, stop, visibility_ms=2) == [message]
+    assert broken(history, FINAL, crash, visibility_ms=2) == []
     assert broken(history, FINAL, stop, visibility_ms=0) == []  # Its time was over.
 
 
@@ -80,7 +80,20 @@ def test_replies_may_arrive_in_another_order_than_their_polls_ran() -> None:
     history.polls[:] = Poll(5 * ms, 6 * ms, (b"2-0",)), Poll(0, 7 * ms, (b"2-0",))
 
     assert broken(history, visibility_ms=4) == []  # The second ran first, and expired.
-    assert broken(history, visibility_ms=7) != []
+    assert broken(history, visibility_ms=8) != []
+    crash = Event("kill", 2 * ms, 3 * ms, claims_stand=False)
+    assert broken(history, FINAL, crash, visibility_ms=8) == []
+
+
+def test_a_claim_may_lack_a_part_of_its_first_millisecond() -> None:
+    history = good()
+    history.acks[1] = Ack(b"2-0", 20_000_000, 1)
+    history.polls.append(Poll(9_000_000, 9_400_000, (b"2-0",)))
+
+    assert broken(history, visibility_ms=10) == []
+    assert broken(history, visibility_ms=11) == [
+        "2-0 was handed out again within 9.4 ms, while it was claimed"
+    ]
 
 
 def test_an_entry_that_was_sent_again_may_be_there_twice() -> None:

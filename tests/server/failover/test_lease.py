@@ -40,8 +40,8 @@ def test_without_a_lease_it_looks_now_and_then_whatever_is_due() -> None:
         server.dataset.tick_soon()
 
     with RunningServer(MemoryStore(Settings())) as running:
-        running.look(begin)
         began_s = time.monotonic()
+        running.look(begin)
         assert lease.enough.wait(30)
         passed_ms = (time.monotonic() - began_s) * 1000
         lease.renewed = True
