@@ -105,7 +105,7 @@ def test_a_server_that_stands_by_passes_on_who_comes_by_a_unix_socket(
         ),
         redis.Redis(unix_socket_path=str(path)) as client,
     ):
-        (shown,) = client.client_list()
+        shown = client.client_info()
 
     assert shown["addr"] == f"{tmp_path}/a\\x20socket:0"
 

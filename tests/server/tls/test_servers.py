@@ -79,7 +79,7 @@ def test_a_client_is_passed_on_and_goes_on_with_the_next_owner(
     retry = Retry(ConstantBackoff(0.05), 200)
     with redis.Redis(HOST, other.port, retry=retry, **options) as client:
         client.set("large", large)
-        (shown,) = client.client_list()
+        shown = client.client_info()
         owner.process.kill()
 
         assert client.get("large") == large
