@@ -17,6 +17,7 @@ import threading
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Self
@@ -27,6 +28,7 @@ from tests.support.needs import require
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 120.0  # a recovery under strace on a busy machine
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+_PORT_STEP = 32  # So many processes get ports of their own.
 _DICE = random.SystemRandom()
 _given: set[int] = set()
 SETTINGS: dict[str, str] = {}  # variables of every server, beside its flags
@@ -171,16 +173,28 @@ class ServerProcess:
 def free_port() -> int:
     """Never the same one twice: who got it first may not listen there yet.
 
-    For that reason it is also below the kernel's ephemeral ports, and each of pytest's
-    workers has numbers of its own.
+    For that reason it is also below the kernel's ephemeral ports, and each process has
+    numbers of its own.
     """
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     while True:
-        number = _DICE.randrange(11_000 + worker % 32, 32_000, 32)
+        number = _DICE.randrange(_reserved_port() + _PORT_STEP, 32_000, _PORT_STEP)
         if number not in _given:
             with suppress(OSError), socket.create_server((HOST, number)):
                 _given.add(number)
                 return number
+
+
+@cache
+def _reserved_port() -> int:
+    """A port that this process holds until it ends, so that test runs side by side
+    count from different ones."""
+    ports = range(11_000, 11_000 + _PORT_STEP)
+    for port in ports:
+        with suppress(OSError), socket.socket() as held:
+            held.bind((HOST, port))
+            held.detach()
+            return port
+    return _DICE.choice(ports)
 
 
 def environment() -> dict[str, str]:

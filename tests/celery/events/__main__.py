@@ -79,7 +79,7 @@ def main():
     # Not threads: kombu's pools of connections are global.
     with ProcessPoolExecutor(options.jobs, get_context("spawn")) as processes:
         run = partial(run_on_both, home, options.seconds)
-        results = processes.map(run, range(len(cells)), cells)
+        results = processes.map(run, cells)
         for cell, outcomes in zip(cells, results, strict=True):
             passed += _report(*cell, *outcomes)
     print(f"{passed} of {len(cells)} cells passed")

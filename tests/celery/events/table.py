@@ -145,8 +145,7 @@ def _caller_of_until(error):
     return f"{caller.name}: {caller.line}"
 
 
-def run_on_both(home, seconds, number, cell):
+def run_on_both(home, seconds, cell):
     """For a process that runs beside others."""
-    os.environ["PYTEST_XDIST_WORKER"] = f"gw{number}"  # For ports of its own.
     with redirect_stdout(io.StringIO()):  # Shop prints the workers' logs.
         return [run(home, *cell, broker, seconds) for broker in (Felixresp, Redis)]
