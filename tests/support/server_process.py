@@ -28,7 +28,7 @@ from tests.support.needs import require
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 120.0  # a recovery under strace on a busy machine
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-_PORT_STEP = 32  # So many processes get ports of their own.
+_PORT_STEP = 32  # The most processes that get ports of their own.
 _DICE = random.SystemRandom()
 _given: set[int] = set()
 SETTINGS: dict[str, str] = {}  # variables of every server, beside its flags
