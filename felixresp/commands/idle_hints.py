@@ -12,19 +12,19 @@ from typing import Final
 from felixresp.commands.context import Context
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.consumers.learning import (
-    has_default_timeout,
     is_worker,
     learn_hint,
-    learned_of,
+    takes_hints,
 )
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.timeouts import learned_of
 
 _GROUPS_MAX: Final = 256  # Per connection: a monitor visits all, and never polls.
 _SYMFONY_IDLE_MS: Final = 3_600_000  # The default of its redeliver_timeout.
 
 
 def note_hint(ctx: Context, group: Group, idle_ms: int) -> None:
-    if idle_ms <= group.visibility_ms or not has_default_timeout(group):
+    if idle_ms <= group.visibility_ms or not takes_hints(group):
         return
     _keep(ctx, group, idle_ms)
     member = group.ledger.connections.polling_member(ctx.client.id, group)

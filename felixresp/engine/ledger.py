@@ -7,7 +7,7 @@ queues, the dirty values for the next checkpoint, and messages for the log.
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -83,8 +83,6 @@ class Ledger:
         # unread in a socket. The server advances it.
         self.caught_up_ms = NEVER
         self.outages = Outages()
-        # Claims that got a grace period at the start, each with its end.
-        self.graced: deque[tuple[HandOut, int]] = deque()
         # By how much the system clock was set; see storage/formats/stored_times.py.
         self.wall_ahead_ms = 0
         self.sweeps_keep_entries = False  # While writes are paused or refused.

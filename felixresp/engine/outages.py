@@ -1,39 +1,60 @@
-"""The recent periods in which the server could serve no heartbeat."""
+"""The record of the recent periods in which the server served no worker.
+
+The server notes them, and groups/timeouts.py reads them when a claim is due.
+"""
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from typing import Final
 
-# The most that an outage adds to a claim. A client may wait 10 s before it reconnects.
+# The most that a stall or a downtime adds to a claim. A client may wait 10 s before it
+# reconnects.
 GRACE_MS: Final = 15_000
-_PERIODS_MAX: Final = 100
+_PERIODS_MAX: Final = 10_000
 
 
-class Outages:
-    """The server notes them. They do not count against durable claims."""
+class Periods:
+    """Ascending and apart."""
 
-    __slots__ = ("_periods", "is_ongoing")
+    __slots__ = ("_begins", "_ends", "_totals", "is_ongoing")
 
     def __init__(self) -> None:
-        self._periods: list[tuple[int, int]] = []  # Ascending, and apart.
+        self._begins: list[int] = []
+        self._ends: list[int] = []
+        self._totals: list[int] = []  # The length of all periods up to each one's end.
         self.is_ongoing = False  # The last period has not ended yet.
 
     def note(self, began_ms: int, ended_ms: int) -> None:
-        periods = self._periods
-        while periods and periods[-1][1] >= began_ms:
-            began_ms = min(began_ms, periods.pop()[0])
-        periods.append((began_ms, ended_ms))
-        del periods[:-_PERIODS_MAX]
+        begins, ends, totals = self._begins, self._ends, self._totals
+        while ends and ends[-1] >= began_ms:
+            began_ms = min(began_ms, begins[-1])
+            del begins[-1], ends[-1], totals[-1]
+        begins.append(began_ms)
+        ends.append(ended_ms)
+        totals.append(ended_ms - began_ms + (totals[-1] if totals else 0))
+        if len(ends) > _PERIODS_MAX:
+            del begins[0], ends[0], totals[0]
 
-    def left_ms(self, renewed_ms: int, deadline_ms: int, now_ms: int) -> int:
-        """What is left of a claim, up to the grace period, if outages do not count."""
-        return min(deadline_ms + self._lost_ms(renewed_ms, now_ms) - now_ms, GRACE_MS)
+    def ms_since(self, since_ms: int) -> int:
+        """How much of the time since then has been noted."""
+        ends, totals = self._ends, self._totals
+        if not ends or ends[-1] <= since_ms:
+            return 0
+        at = bisect_right(ends, since_ms)
+        return ends[at] - max(self._begins[at], since_ms) + totals[-1] - totals[at]
 
-    def _lost_ms(self, since_ms: int, now_ms: int) -> int:
-        lost_ms, is_ongoing = 0, self.is_ongoing
-        for began_ms, noted_ms in reversed(self._periods):
-            ended_ms, is_ongoing = now_ms if is_ongoing else noted_ms, False
-            if ended_ms <= since_ms:
-                break
-            lost_ms += ended_ms - max(began_ms, since_ms)
+    def ms_between(self, since_ms: int, now_ms: int) -> int:
+        """Like ms_since(), but an ongoing period counts up to now."""
+        lost_ms = self.ms_since(since_ms)
+        if self.is_ongoing:
+            lost_ms += max(now_ms - max(self._ends[-1], since_ms), 0)
         return lost_ms
+
+
+class Outages:
+    __slots__ = ("scripts", "stalls")
+
+    def __init__(self) -> None:
+        self.scripts = Periods()  # See server/long_scripts.py.
+        self.stalls = Periods()  # See server/outage_watch.py.

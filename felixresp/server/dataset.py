@@ -25,9 +25,9 @@ from felixresp.engine.collections.list_value import ListValue, lose_chunk
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.evictable import Evictable
-from felixresp.engine.groups.consumers.prefetch import update_all_deadlines
 from felixresp.engine.groups.lanes.carry_over import CarriedLimits
 from felixresp.engine.groups.stored.recovery import (
+    store_deadlines,
     store_times_again,
     store_windows_again,
 )
@@ -73,6 +73,7 @@ class _Undo:
     def __init__(self, keyspace: Keyspace, began_ms: int) -> None:
         self.began_ms = began_ms
         self.limits = CarriedLimits(keyspace.streams())
+        self.outages = keyspace.ledger.outages
 
 
 class Dataset:
@@ -134,6 +135,7 @@ class Dataset:
             keyspace.resume(self._clock.now_ms(), crashed=not recovered.clean)
         else:  # The journal has every claim.
             undo.limits.restore(keyspace.streams())
+            keyspace.ledger.outages = undo.outages
             keyspace.resume(undo.began_ms, crashed=False)
         keyspace.ledger.caught_up_ms = 0
         return keyspace, recovered
@@ -241,8 +243,7 @@ class Dataset:
         self.store.close()
 
     def _store_deadlines(self) -> None:
-        """Only memory knows of the acks that have restarted timeouts."""
-        update_all_deadlines(self.keyspace.streams())
+        store_deadlines(self.keyspace.streams())
         self.take_changes(self._clock.now_ms())
 
     # --- changes

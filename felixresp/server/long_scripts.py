@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Final
 from felixresp.commands.context import Client
 from felixresp.commands.scripts.script_run import ScriptRun
 from felixresp.engine.due import NEVER
-from felixresp.engine.groups.consumers.stall import prolong_claims
 from felixresp.log import log_line
 from felixresp.server.busy_replies import serve
 from felixresp.server.effects import Pause, begin_pause
@@ -39,9 +38,7 @@ class LongScripts:
         self._server = server
         self._serve_at_ms = self._alive_at_ms = 0
         self._logged_ns = 0  # When the script began that was logged last.
-        # Until claims are extended by a long script's time: when it began, and when the
-        # last one of this turn did.
-        self._stall: tuple[int, int] | None = None
+        self._began_ms: int | None = None  # Of this turn's first long script.
 
     def while_running(self, caller: Client, took_ms: int) -> None:
         server = self._server
@@ -55,7 +52,7 @@ class LongScripts:
         is_busy = 0 < server.settings.busy_reply_threshold <= took_ms
         if run is None or not (is_busy or took_ms >= _LONG_MS):
             return
-        self._note_stall(now_ms - took_ms)
+        self._begin_outage(now_ms - took_ms)
         server.outage_watch.note_script(now_ms)
         run.ctx.wall_us = server.clock.wall_us()  # For TIME only: no key expires.
         if is_busy and run.began_ns != self._logged_ns:
@@ -73,25 +70,22 @@ class LongScripts:
             f" get BUSY until it ends or is killed"
         )
 
-    def _note_stall(self, began_ms: int) -> None:
-        server = self._server
-        if self._stall is None:
-            self._stall = began_ms, server.now_ms
-            server.turn.at_end(self._end_stall)  # No claim expires before that.
-        else:
-            self._stall = self._stall[0], server.now_ms
+    def _begin_outage(self, began_ms: int) -> None:
+        if self._began_ms is None:
+            self._began_ms = began_ms
+            self._server.turn.at_end(self._end_outage)  # No claim expires before that.
 
-    def _end_stall(self) -> None:
-        assert self._stall is not None
-        (first_ms, last_ms), self._stall = self._stall, None
-        self._postpone_deadlines(last_ms, self._server.clock.now_ms() - first_ms)
+    def _end_outage(self) -> None:
+        assert self._began_ms is not None
+        began_ms, self._began_ms = self._began_ms, None
+        self._note_outage(began_ms)
 
-    def _postpone_deadlines(self, began_ms: int, lost_ms: int) -> None:
+    def _note_outage(self, began_ms: int) -> None:
         """Neither a claim nor a client times out because nobody was served."""
         server = self._server
         now_ms = server.clock.now_ms()
-        prolong_claims(server.dataset.keyspace.streams(), began_ms, lost_ms)
-        server.dataset.take_changes(now_ms)
+        server.dataset.keyspace.ledger.outages.scripts.note(began_ms, now_ms)
+        lost_ms = now_ms - began_ms
         for connection in server.connections():
             connection.active_ms = min(connection.active_ms + lost_ms, now_ms)
 
@@ -102,7 +96,7 @@ class LongScripts:
         earlier_pause = server.pause
         server.channels.outbox.clear()
         begin_pause(server, Pause(NEVER, everything=True))
-        began_ms = self._stall[0] if self._stall else server.now_ms
+        began_ms = server.now_ms if self._began_ms is None else self._began_ms
         server.dataset.begin_undo(began_ms)
         asyncio.get_running_loop().call_soon(self._finish_undo, earlier_pause, began_ms)
 
@@ -120,7 +114,7 @@ class LongScripts:
             for connection in server.connections():  # These lead to the old data.
                 connection.attachment, connection.last_claims = None, ()
             dataset.finish_undo()
-            self._postpone_deadlines(began_ms, server.clock.now_ms() - began_ms)
+            self._note_outage(began_ms)
         # The timer ends the pause, once it has checked the lease.
         server.pause = earlier_pause or Pause(server.clock.now_ms(), everything=True)
         server.timers.timer.touch()

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from felixresp.engine.groups.stored.recovery import count_down_grace
-
 if TYPE_CHECKING:
     from felixresp.server.server import Server
 
@@ -29,31 +27,28 @@ class OutageWatch:
         self._stuck_seq = -1  # What was durable at the last check, if replies waited.
 
     def note_script(self, now_ms: int) -> None:
-        """A long script is no outage: long_scripts.py gives all claims its time."""
+        """A long script is no stall: long_scripts.py notes its time."""
         self._alive_ms = now_ms
 
     def check(self, last_read_ms: int, now_ms: int) -> None:
-        """The first second or so of each outage counts as ordinary time. So a dead
+        """The first second or so of each stall counts as ordinary time. So a dead
         worker's claim ends even if every commit is slow."""
         server = self._server
         dataset, space = server.dataset, server.space
         committer, ledger = dataset.committer, dataset.keyspace.ledger
-        outages, alive_ms = ledger.outages, max(self._alive_ms, last_read_ms)
+        stalls, alive_ms = ledger.outages.stalls, max(self._alive_ms, last_read_ms)
         waits = committer.durable < committer.watermark
         is_blocked = (
             server.pause is not None
             or (space.full and space.exhausted)
             or (waits and committer.durable == self._stuck_seq)
         )
-        if outages.is_ongoing:
-            outages.note(self._checked_ms, now_ms)
+        if stalls.is_ongoing:
+            stalls.note(self._checked_ms, now_ms)
         elif now_ms - alive_ms >= _STALL_MS:
-            outages.note(alive_ms + _CHECK_MS, now_ms)
+            stalls.note(alive_ms + _CHECK_MS, now_ms)
         elif is_blocked:
-            outages.note(now_ms, now_ms)
-        outages.is_ongoing = is_blocked
+            stalls.note(now_ms, now_ms)
+        stalls.is_ongoing = is_blocked
         self._checked_ms, self.due_ms = now_ms, now_ms + _CHECK_MS
         self._stuck_seq = committer.durable if waits else -1
-        if ledger.graced and not is_blocked:
-            count_down_grace(ledger, now_ms)
-            dataset.take_changes(now_ms)

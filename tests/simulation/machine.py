@@ -122,7 +122,7 @@ class EngineAndModel(RuleBasedStateMachine):
             yield model.mode
             facts = {
                 "reserved": any(item.reserved_for for item in model.pending.values()),
-                "left": any(item.returns_ms for item in model.pending.values()),
+                "left": any(item.left_ms >= 0 for item in model.claimed()),
                 "dead": model.dead,
                 "redriven": model.redriven,
                 "acked ahead": model.ahead,

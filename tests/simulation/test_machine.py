@@ -12,8 +12,8 @@ from hypothesis.stateful import initialize
 
 from felixresp.config import Settings
 from felixresp.engine.groups import idle as idle_module
-from felixresp.engine.groups.consumers import liveness as following_module
-from tests.simulation.model.polls import BACK_MS
+from felixresp.engine.groups import timeouts
+from tests.simulation.model.state import BACK_MS
 from tests.simulation.model.words import GROUPS, REDIS
 from tests.simulation.rules.admin import OWN_SETTINGS, AdminRules
 from tests.simulation.rules.deletions import DeletionRules
@@ -25,7 +25,7 @@ from tests.support.seeds import rounds
 
 RUNS = rounds(30)
 SLACK = idle_module._SLACK
-USUAL_BACK_MS = following_module._RECONNECT_GRACE_MS
+USUAL_BACK_MS = timeouts._RECONNECT_GRACE_MS
 
 
 class GroupMachine(
@@ -55,7 +55,7 @@ class GroupMachine(
         switches: bool,
     ) -> None:
         idle_module._SLACK = 2  # orders are rebuilt often, not after a thousand
-        following_module._RECONNECT_GRACE_MS = BACK_MS
+        timeouts._RECONNECT_GRACE_MS = BACK_MS
         server: dict[str, int | str] = {
             "visibility-timeout-ms": 100,
             "max-visibility-ms": 2000,
@@ -85,7 +85,7 @@ class GroupMachine(
             super().teardown()
         finally:
             idle_module._SLACK = SLACK
-            following_module._RECONNECT_GRACE_MS = USUAL_BACK_MS
+            timeouts._RECONNECT_GRACE_MS = USUAL_BACK_MS
 
 
 def run_settings(runs: int, steps: int) -> settings:

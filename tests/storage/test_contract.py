@@ -209,7 +209,7 @@ def test_a_claim_whose_worker_is_gone_has_its_whole_time_after_a_restart(
     (id_,) = harness.poll(1, client_id=1)
     harness.disconnect(1)
     handout = harness.group().pending[id_]
-    ends_ms, returns_ms = handout.deadline_ms, handout.returns_ms
+    ends_ms, returns_ms = handout.timer_ms, handout.deadline_ms
     harness.commit()
     harness.finish()
     before = harness.describe()

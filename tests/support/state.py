@@ -14,8 +14,8 @@ from typing import Any
 from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.collections.member_collection import MemberCollection
 from felixresp.engine.groups.consumers.handouts import Attempt
-from felixresp.engine.groups.consumers.prefetch import deadline_of
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.timeouts import restart_ms
 from felixresp.engine.ids import MAX_ID
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import View
@@ -159,9 +159,8 @@ def _describe_pending(group: Group, id_: int, now_ms: int) -> tuple[object, ...]
         )
     if until_ms or id_ in group.owed:
         return "owed", holder, times
-    deadline_ms = (
-        handout.returns_ms if handout.member_left else deadline_of(group, handout, id_)
-    )
+    acked_ms = restart_ms(group, handout, id_)  # A disconnect is not stored.
+    deadline_ms = max(handout.deadline_ms, acked_ms and acked_ms + group.visibility_ms)
     if group.settings.group_claims_follow == "connection":
         deadline_ms = 0  # it begins anew with a start
     return "claimed", holder, times, deadline_ms, handout.nonce

@@ -23,9 +23,9 @@ from felixresp.commands.row import Row, one_key
 from felixresp.engine.groups.admin import expire_due
 from felixresp.engine.groups.claims import still_claimed
 from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
-from felixresp.engine.groups.consumers.prefetch import deadline_of
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.trouble import has_failed
+from felixresp.engine.groups.timeouts import deadline_of, first_deadline
 from felixresp.engine.ids import EntryID, format_id
 from felixresp.protocol.reply import Map, Reply
 
@@ -142,7 +142,7 @@ def _current_group(ctx: Context, key: bytes, name: bytes) -> Group:
 
 
 def _expiry_order(handout: HandOut) -> tuple[int, int]:
-    return handout.deadline_ms, handout.began_ms
+    return first_deadline(handout.group, handout), handout.began_ms
 
 
 def _list_workers(ctx: Context, group: Group, skip: int, count: int) -> Steps:

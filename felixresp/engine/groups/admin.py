@@ -10,9 +10,8 @@ from felixresp.engine.changes import Configured, GroupMoved, Sought
 from felixresp.engine.errors import WrongMode
 from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.consumers.learning import forget
-from felixresp.engine.groups.consumers.liveness import is_being_renewed
 from felixresp.engine.groups.consumers.members import sweep_soon
-from felixresp.engine.groups.consumers.prefetch import deadline_of, update_deadlines
+from felixresp.engine.groups.consumers.prefetch import update_deadlines
 from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.dlq.limit import plan_sweep
 from felixresp.engine.groups.dlq.rule import RULE
@@ -20,6 +19,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.reports import held_back_by, shown_entries_read
 from felixresp.engine.groups.lapses import expire
 from felixresp.engine.groups.modes import AUTO, MODES
+from felixresp.engine.groups.timeouts import deadline_of, is_being_renewed
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import estimate
 from felixresp.engine.streams.stream import Stream

@@ -38,7 +38,11 @@ from felixresp.engine.changes import (
     Tally,
     WindowsShifted,
 )
-from felixresp.engine.groups.consumers.handouts import SUSPEND, HandOut
+from felixresp.engine.groups.consumers.handouts import (
+    NOT_DISCONNECTED,
+    SUSPEND,
+    HandOut,
+)
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, set_each
 
 if TYPE_CHECKING:
@@ -130,7 +134,7 @@ def apply_extended(group: Group, change: Extended) -> list[HandOut]:
                 group.pending[id_] = handout
         is_moved = change.handed_ms != handout.handed_ms
         handout.handed_ms, handout.deadline_ms = change.handed_ms, change.deadline_ms
-        handout.member_left = False
+        handout.counts_down = False
         if is_moved and group.idle_order is not None:
             group.idle_order.add(handout)
         changed.append(handout)
@@ -346,8 +350,6 @@ def apply_consumer_deleted(group: Group, change: ConsumerDeleted) -> None:
     group.touch(held)
     del group.consumers[consumer.name]
     group.ledger.connections.forget(consumer)
-    for member in consumer.members.values():
-        group.departures.pop(member, None)
     group.dirty.delete(consumer)
     group.ledger.garbage += 2 + 2 * len(consumer.members)  # They refer to each other.
     _make_unowned(group, held)
@@ -360,10 +362,10 @@ def _switch_to_redis(group: Group) -> None:
     group.owe(unowned)
     group.deadlines.clear()
     group.delays.clear()
-    group.departures.clear()
     group.reserved.clear()
     for handout in set(group.pending.values()):
-        handout.deadline_ms, handout.member_left = 0, False
+        handout.deadline_ms = handout.timer_ms = 0
+        handout.disconnected_ms, handout.counts_down = NOT_DISCONNECTED, False
     group.dirty.dead.update(group.dead_letters.redriven)
     group.release(group.dead_letters.redriven)  # XTRIM no longer spares them.
     group.dead_letters.redriven.clear()
@@ -378,7 +380,7 @@ def _switch_to_lease(group: Group, deadline_ms: int) -> None:
     for handout in dict.fromkeys(group.pending.values()):
         if handout.member is not None:
             handout.deadline_ms = deadline_ms
-            group.arm(handout)
+            group.arm(handout, deadline_ms)
     if group.pending:  # Redriven entries are unmarked now, and hold the cursor.
         group.cursor = min(group.cursor, min(group.pending) - 1)
         group.reorder()

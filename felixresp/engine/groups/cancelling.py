@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from felixresp.engine.changes import Claimed, HandedBack
-from felixresp.engine.groups.claims import hand_over
+from felixresp.engine.groups.claims import hand_over, set_timer
 from felixresp.engine.groups.consumers.handouts import CANCEL, KILL, Attempt
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import key_of, value_of
@@ -93,11 +93,9 @@ def _record(
     old, tallies = group.pending[id_], {id_: group.tally(id_)}
     assert old.member is not None
     group.record(HandedBack(group, {id_: 0}, {}, now_ms, how, excerpt))
-    deadline_ms = old.returns_ms if old.member_left else old.deadline_ms
-    times = old.handed_ms, old.began_ms, deadline_ms
+    times = old.handed_ms, old.began_ms, old.deadline_ms
     change = Claimed(group, old.member, tallies, *times, old.nonce)
     claim = hand_over(group, change, old.client_id)
-    claim.chosen = old.chosen
-    if old.member_left:
-        claim.end_early(old.deadline_ms)
-        group.arm(claim)
+    claim.chosen, claim.disconnected_ms = old.chosen, old.disconnected_ms
+    if old.is_disconnected:
+        set_timer(group, claim, old.timer_ms)

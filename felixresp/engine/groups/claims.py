@@ -1,7 +1,7 @@
-"""Claim helpers shared by all ways of delivering: create, extend, compute deadlines.
+"""Claim helpers shared by all ways of delivering: create, extend, set timers.
 
 poll.py delivers, settle.py acks and nacks, xclaim.py transfers claims, lapses.py
-expires them, and members.py ties them to connections.
+expires them when timeouts.py says so, and members.py ties them to connections.
 
 Each operation plans first: it reads what it needs and may raise NotResident. Only then
 does it record changes, which cannot fail.
@@ -10,6 +10,7 @@ does it record changes, which cannot fail.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 from felixresp.engine.changes import (
     Claimed,
@@ -19,27 +20,35 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.groups.applying import apply_claimed, apply_extended
 from felixresp.engine.groups.consumers.handouts import HandOut
-from felixresp.engine.groups.consumers.learning import has_default_timeout
 from felixresp.engine.groups.consumers.redeliveries import keep_holders
 from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.task_runs import note_lost
+from felixresp.engine.groups.timeouts import acks_restart, first_deadline
 from felixresp.engine.ids import EntryID
 
+_COUNT_DOWN_MS: Final = 1000
 
-def extend_all(group: Group, handout: HandOut, deadline_ms: int) -> None:
-    """Set a new deadline for a whole hand-out, without resetting its idle time.
 
-    If its member has disconnected, the new deadline applies only once it reconnects.
-    """
-    ids = tuple(still_claimed(group, handout))
-    member_left, ends_ms = handout.member_left, handout.deadline_ms
-    if ids:
-        extend_to(group, ids, handout.handed_ms, deadline_ms)
-    if ids and member_left:
-        handout.returns_ms, handout.deadline_ms = deadline_ms, ends_ms
-        handout.member_left = True
-        group.arm(handout)
+def set_timer(group: Group, handout: HandOut, due_ms: int) -> None:
+    group.arm(handout, due_ms)
+    if group.lapsing is not None and group.lapsing[0] is handout:
+        group.lapsing = None  # Its next expiry begins at its first entry.
+
+
+def follow_deadline(group: Group, handout: HandOut) -> None:
+    """Move the claim's timer to its deadline."""
+    deadline_ms = first_deadline(group, handout)
+    if deadline_ms != handout.timer_ms:
+        set_timer(group, handout, deadline_ms)
+
+
+def count_down(group: Group, handout: HandOut, now_ms: int) -> None:
+    """Have expire() store what is left of a grace period each second. A restart grants
+    no more than that, so a dead worker's claim ends even in a loop of crashes."""
+    handout.counts_down = True
+    if now_ms + _COUNT_DOWN_MS < handout.timer_ms:
+        set_timer(group, handout, now_ms + _COUNT_DOWN_MS)
 
 
 def extend_to(
@@ -50,9 +59,7 @@ def extend_to(
     changed = apply_extended(group, change)
     group.ledger.changes.append(change)
     for handout in changed:
-        group.arm(handout)
-        if group.lapsing is not None and group.lapsing[0] is handout:
-            group.lapsing = None  # Its next expiry begins at its first entry.
+        set_timer(group, handout, deadline_ms)
     return changed
 
 
@@ -87,13 +94,13 @@ def hand_over(group: Group, change: Claimed, client_id: int) -> HandOut:
     """Record a Claimed change and schedule the claim's expiry."""
     if group.activity.tasks is not None:
         note_lost(group, list(change.tallies), change.how, change.began_ms)
-    if not change.nonce and has_default_timeout(group):
+    if not change.nonce and acks_restart(group):
         keep_holders(group, change.tallies)
     handout = apply_claimed(group, change)
     group.ledger.changes.append(change)
     handout.client_id = client_id
     if change.deadline_ms:
-        group.arm(handout)
+        group.arm(handout, change.deadline_ms)
     return handout
 
 
@@ -110,15 +117,6 @@ def force(group: Group, ids: Sequence[EntryID]) -> None:
     masks = group.passed_over.among(group.stream, ids)
     group.record(Forced(group, tuple(ids)))
     group.take(masks)
-
-
-def deadline_after(group: Group, now_ms: int, visibility_ms: int | None = None) -> int:
-    """The deadline of a claim made now; 0 if claims do not expire."""
-    if not group.mode.leases:
-        return 0
-    if visibility_ms is None:
-        return now_ms + group.visibility_ms
-    return now_ms + min(visibility_ms, group.visibility_max_ms)
 
 
 def is_held_back(group: Group) -> bool:

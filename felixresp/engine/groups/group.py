@@ -4,7 +4,7 @@ Every entry at or below ``cursor`` is finished, except those that were redriven 
 forced back. An entry in (cursor, head] is either in ``pending`` or finished. A pending
 entry points to its latest hand-out. It awaits redelivery if it is in ``owed``, is in
 backoff if it is in ``delayed``, waits to be woken if it is in ``suspended``, and is
-otherwise claimed until that hand-out's deadline. Entries above ``head`` are new, except
+otherwise claimed, as long as timeouts.py says. Entries above ``head`` are new, except
 those that were finished, claimed or dead-lettered out of order. A group with lanes
 reads ahead: what it has passed over in (cursor, head] is neither pending nor finished,
 but still new.
@@ -30,9 +30,7 @@ from felixresp.engine.groups.consumers.handouts import (
     SUSPEND,
     Attempt,
     Consumer,
-    Departure,
     HandOut,
-    Member,
     is_armed,
     with_brief_reasons,
 )
@@ -92,7 +90,6 @@ class Group:
         "deadlines",
         "delayed",
         "delays",
-        "departures",
         "dirty",
         "dlq_sweep",
         "entries_read",
@@ -176,8 +173,6 @@ class Group:
         self.windows: GroupWindows | None = None  # Only if it has had a rate.
         self.deadlines: list[tuple[int, int, HandOut]] = []
         self.delays: list[tuple[int, EntryID]] = []
-        # Disconnected members, in the order in which their grace periods end.
-        self.departures: dict[Member, Departure] = {}
         self.lapsing: tuple[HandOut, int] | None = None  # How far an expiry got.
         self.armed_ms: int | None = None  # Timer that expires claims and delays.
         self.sweep_ms: int | None = None  # Timer that drops unused consumers.
@@ -648,22 +643,22 @@ class Group:
         for id_ in ids:
             self.reserved.pop(id_, None)
 
-    def arm(self, handout: HandOut) -> None:
-        """Schedule the expiry of a claim at its deadline."""
+    def arm(self, handout: HandOut, due_ms: int) -> None:
+        """Set a claim's timer."""
+        handout.timer_ms = due_ms
         deadlines = self.deadlines
         if len(deadlines) > _SLACK and len(deadlines) > 2 * len(self.pending):
             # Deduplicate too: a claim extended twice in one ms is armed twice.
             armed = {item[2]: item for item in deadlines if is_armed(item)}
             deadlines[:] = armed.values()
             heapify(deadlines)
-        deadline_ms = handout.deadline_ms
-        item = deadline_ms, self.ledger.next_rank(), handout
+        item = due_ms, self.ledger.next_rank(), handout
         # Fast path: most deadlines are the latest, so appending keeps the heap valid.
-        if deadlines and deadlines[len(deadlines) - 1 >> 1][0] <= deadline_ms:
+        if deadlines and deadlines[len(deadlines) - 1 >> 1][0] <= due_ms:
             deadlines.append(item)
         else:
             heappush(deadlines, item)
-        self.arm_at(deadline_ms)
+        self.arm_at(due_ms)
 
     def arm_at(self, due_ms: int) -> None:
         """Make the group's timer fire at ``due_ms`` or earlier."""
@@ -687,14 +682,7 @@ class Group:
             self.ledger.sweeps.push(due_ms, self)
 
     def next_deadline(self) -> int | None:
-        """When the next claim expires, or the next delay or grace period ends."""
-        due_ms = self._next_due()
-        if not self.departures:
-            return due_ms
-        gone_ms = next(iter(self.departures.values())).due_ms
-        return gone_ms if due_ms is None else min(gone_ms, due_ms)
-
-    def _next_due(self) -> int | None:
+        """When the timer of the next claim or delay is due."""
         deadlines, delays = self.deadlines, self.delays
         while deadlines and not is_armed(deadlines[0]):
             heappop(deadlines)

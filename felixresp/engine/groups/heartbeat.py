@@ -8,6 +8,7 @@ from felixresp.engine.groups.cancelling import cancel_of
 from felixresp.engine.groups.consumers.handouts import CANCEL, KILL, Member
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import extend
+from felixresp.engine.groups.timeouts import deadline_of
 from felixresp.engine.groups.xclaim import ClaimOptions, claim
 from felixresp.engine.ids import EntryID
 
@@ -41,7 +42,7 @@ def heartbeat(
     If one needs renewing, all are renewed: so they keep sharing one commit.
     """
     fresh_until_ms = now_ms + min(ms, group.visibility_max_ms) * _FRESH_SHARE
-    if any(group.pending[id_].deadline_ms <= fresh_until_ms for id_ in ids):
+    if any(deadline_of(group, group.pending[i], i) <= fresh_until_ms for i in ids):
         for id_ in ids:
             extend(group, id_, ms, now_ms)
     replies = []
@@ -50,5 +51,6 @@ def heartbeat(
         # A busy worker does not poll after a restart.
         if cancellable and held.consumer is not None:
             held.consumer.is_cancellable = True
-        replies.append(_REPLIES[cancel.how] if cancel else held.deadline_ms - now_ms)
+        left_ms = deadline_of(group, held, id_) - now_ms
+        replies.append(_REPLIES[cancel.how] if cancel else left_ms)
     return replies

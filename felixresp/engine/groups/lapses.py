@@ -1,8 +1,8 @@
 """Expire claims (the visibility timeout) and delays, and compute retry backoff.
 
-A claim ends at its deadline, when its reply could not be sent, or after its connection
-closed. An entry with attempts left is redelivered, at once or after a backoff; one
-without is dead-lettered.
+When a claim's timer is due, timeouts.py says whether it ends or goes on. A claim also
+ends when its reply could not be sent. An entry with attempts left is redelivered, at
+once or after a backoff; one without is dead-lettered.
 """
 
 from __future__ import annotations
@@ -17,19 +17,16 @@ from felixresp.engine.changes import Claimed, Due, Extended, HandedBack, Lapsed
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.applying import apply_extended
 from felixresp.engine.groups.claims import (
+    count_down,
     extend_to,
+    follow_deadline,
     is_spent,
+    set_timer,
     still_claimed,
     still_claimed_from,
 )
 from felixresp.engine.groups.consumers.handouts import HandOut, is_armed
-from felixresp.engine.groups.consumers.liveness import (
-    end_departed,
-    is_present,
-    renewable_until,
-)
 from felixresp.engine.groups.consumers.prefetch import (
-    deadline_of,
     restart_timeouts,
     unstarted,
 )
@@ -37,12 +34,18 @@ from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.duplicates import watch_expiries
 from felixresp.engine.groups.stats.task_runs import note_lost
+from felixresp.engine.groups.timeouts import (
+    first_deadline,
+    goes_on,
+    has_set_grace,
+    is_cut_short,
+    outage_grace_ms,
+    renewed_deadline,
+)
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import gone_among
 
 _LAPSES_MAX: Final = 1000
-# In an outage no claim is renewed more often. The time between two outages is longer.
-_OUTAGE_STEP_MS: Final = 500
 _DEFAULT_ATTEMPTS: Final = SETTINGS["group-max-attempts"].default
 _DOUBLINGS_MAX = 1024  # The largest exponent of a float.
 
@@ -55,16 +58,15 @@ def expire(group: Group, now_ms: int) -> None:
     until_ms = min(now_ms, group.ledger.caught_up_ms)
     if group.delays and group.delays[0][0] <= until_ms:
         _end_delays(group, until_ms)
-    if group.departures:
-        end_departed(group, until_ms)
     if not group.deadlines or group.deadlines[0][0] > until_ms:
         return
     armed, due = _take_due(group, until_ms)
-    renewed = {handout for handout in due if _is_renewed(group, handout, now_ms)}
-    has_grace = group.settings.group_disconnect_grace_ms >= 0
+    renewed = {h for h in due if due[h] and goes_on(group, h, now_ms)}
+    has_grace = has_set_grace(group)
     expired = [handout for handout in due if handout not in renewed]
-    lapsing = [id_ for h in expired if not h.member_left for id_ in due[h]]
-    leaving = [id_ for h in expired if h.member_left for id_ in due[h]]
+    timed_out = {h: due[h] for h in expired if not is_cut_short(group, h)}
+    lapsing = [id_ for ids in timed_out.values() for id_ in ids]
+    leaving = [id_ for h in expired if h not in timed_out for id_ in due[h]]
     try:
         lapsed = _plan_end(group, lapsing, as_failure=True)
         left = _plan_end(group, leaving, as_failure=not has_grace)
@@ -77,22 +79,25 @@ def expire(group: Group, now_ms: int) -> None:
     group.ledger.counts["claims_lapsed"] += len(lapsing) + len(leaving)
     if (limits := group.limits) is not None:
         # A reply may be several hand-outs. It counts once, with its last entries.
-        failed = {h for h in expired if not (h.member_left and has_grace)}
+        failed = {h for h in expired if h in timed_out or not has_grace}
         failed.intersection_update([item[2] for item in armed])
         replies = {
             (h.member, h.handed_ms, h.nonce) for h in failed if limits.unexpired(due[h])
         }
         limits.note_failures(len(replies), now_ms)
-    watch_expiries(group, {handout: due[handout] for handout in expired})
+    watch_expiries(group, timed_out)
     waited = {id_ for handout in expired for id_ in unstarted(handout, due[handout])}
     for ended, how in (lapsed, b"lapse"), (left, b"disconnect"):
         _spare_unstarted(group, ended, waited, now_ms, how)
         _end(group, ended, now_ms, how)
+    for _, _, handout in armed:
+        if handout in due and handout not in renewed:
+            handout.timer_ms = 0
     if connected:
         _report_lapses(group, connected, now_ms)
     for handout in due:
         if handout in renewed:
-            _renew(group, handout, due[handout], now_ms)
+            _renew(group, handout, tuple(due[handout]), now_ms)
 
 
 def _take_due(
@@ -155,13 +160,6 @@ def undo_delivery(handout: HandOut, now_ms: int) -> None:
     group.record(Lapsed(group, tuple(ids), now_ms, b""))
     if group.limits is not None:
         group.limits.return_turns(ids)
-
-
-def is_over(group: Group, id_: EntryID, now_ms: int) -> bool:
-    """Whether the claim has expired, even if expire() has not processed it yet."""
-    handout, until_ms = group.pending[id_], min(now_ms, group.ledger.caught_up_ms)
-    is_due = 0 < deadline_of(group, handout, id_) <= until_ms
-    return is_due and not _is_renewed(group, handout, now_ms)
 
 
 @dataclass(slots=True)
@@ -236,57 +234,36 @@ def _end_delays(group: Group, now_ms: int) -> None:
         group.record(Due(group, tuple(due)))
 
 
-def _is_renewed(group: Group, handout: HandOut, now_ms: int) -> bool:
-    """Whether a claim that is due goes on."""
-    return _is_followed(group, handout, now_ms) or _left_ms(group, handout, now_ms) > 0
-
-
-def _left_ms(group: Group, handout: HandOut, now_ms: int) -> int:
-    """What is left of a durable claim that is due, as outages do not count."""
-    if not group.durable_claims:
-        return 0
-    outages = group.ledger.outages
-    left_ms = outages.left_ms(handout.timed_from_ms, handout.deadline_ms, now_ms)
-    return max(left_ms, _OUTAGE_STEP_MS) if outages.is_ongoing else left_ms
-
-
-def _is_followed(group: Group, handout: HandOut, now_ms: int) -> bool:
-    """Whether the claim is renewed because its member is connected or may reconnect.
-
-    Not if it began in the future: the clock was ahead then, and the claim could be
-    renewed indefinitely.
-    """
-    member = handout.member
-    return (
-        member is not None
-        and is_present(group, member, now_ms)
-        and handout.began_ms <= now_ms < renewable_until(group, handout)
-    )
-
-
-def _renew(group: Group, handout: HandOut, ids: Sequence[EntryID], now_ms: int) -> None:
-    if not ids:
-        return
-    if _is_followed(group, handout, now_ms):
-        deadline_ms = min(now_ms + group.visibility_ms, renewable_until(group, handout))
-        extend_to(group, tuple(ids), handout.handed_ms, deadline_ms)
-    else:
-        _outlast_outage(group, handout, tuple(ids), now_ms)
-
-
-def _outlast_outage(
+def _renew(
     group: Group, handout: HandOut, ids: tuple[EntryID, ...], now_ms: int
 ) -> None:
+    """Set the next timer of a claim that goes on."""
+    deadline_ms = first_deadline(group, handout)
+    if handout.counts_down and group.durable_claims and deadline_ms > now_ms:
+        for part in _grant_grace(group, handout, ids, now_ms):
+            count_down(group, part, now_ms)
+    elif deadline_ms > min(now_ms, group.ledger.caught_up_ms):
+        set_timer(group, handout, deadline_ms)
+    elif renewed_ms := renewed_deadline(group, handout, now_ms):
+        for part in extend_to(group, ids, handout.handed_ms, renewed_ms):
+            follow_deadline(group, part)
+    else:
+        _grant_grace(group, handout, ids, now_ms)
+
+
+def _grant_grace(
+    group: Group, handout: HandOut, ids: tuple[EntryID, ...], now_ms: int
+) -> list[HandOut]:
     """The idle time begins anew, so that no outage is made up for twice."""
-    until_ms = now_ms + _left_ms(group, handout, now_ms)
-    returns_ms = handout.returns_ms if handout.member_left else 0
-    change = Extended(group, ids, now_ms, max(until_ms, returns_ms))
-    for renewed in apply_extended(group, change):
-        if returns_ms:
-            renewed.end_early(until_ms)
-        group.arm(renewed)
-    if not group.ledger.outages.is_ongoing:  # On a full disk, reads would wait for it.
+    until_ms = now_ms + outage_grace_ms(group, handout, now_ms)
+    change = Extended(group, ids, now_ms, max(until_ms, handout.deadline_ms))
+    parts = apply_extended(group, change)
+    for part in parts:
+        set_timer(group, part, until_ms)
+    # On a full disk, reads would wait for the change.
+    if not group.ledger.outages.stalls.is_ongoing:
         group.ledger.changes.append(change)
+    return parts
 
 
 def _report_lapses(group: Group, entries: int, now_ms: int) -> None:

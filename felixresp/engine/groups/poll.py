@@ -16,7 +16,6 @@ from felixresp.engine.due import NEVER
 from felixresp.engine.groups.applying import apply_delivered
 from felixresp.engine.groups.claims import (
     count_retries,
-    deadline_after,
     hand_over,
     is_held_back,
 )
@@ -45,6 +44,7 @@ from felixresp.engine.groups.plans import (
 )
 from felixresp.engine.groups.stats.limit_warnings import warn_in_flight
 from felixresp.engine.groups.stats.task_runs import note_delivery
+from felixresp.engine.groups.timeouts import deadline_after
 from felixresp.engine.ids import EntryID
 
 UNBOUNDED_BYTES: Final = 2**62 - 1
@@ -97,9 +97,7 @@ def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
     For ``joined``, see Stream.read_after(). ``wall_ms`` is for max-age-ms; 0 is never.
     """
     deadlines = group.deadlines
-    if ends_claims and (
-        (deadlines and deadlines[0][0] <= now_ms) or group.delays or group.departures
-    ):
+    if ends_claims and ((deadlines and deadlines[0][0] <= now_ms) or group.delays):
         expire(group, now_ms)
     limit = _poll_limit(group, count)
     if limit <= 0:
@@ -234,7 +232,6 @@ def has_nothing(group: Group, now_ms: int) -> bool:
     if (
         not group.resident
         or (group.delays and group.delays[0][0] <= now_ms)
-        or group.departures
         or group.reserved
         or (group.deadlines and group.deadlines[0][0] <= now_ms)
     ):
@@ -376,7 +373,7 @@ class _Delivery:
         if new.taken is not None:
             group.take(new.taken)
         if self.deadline_ms:
-            group.arm(handout)
+            group.arm(handout, self.deadline_ms)
 
 
 def _finish_noack(group: Group, again: Sequence[EntryID], new: New) -> None:

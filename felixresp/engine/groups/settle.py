@@ -17,7 +17,12 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.groups.applying import apply_finished
 from felixresp.engine.groups.claims import extend_to, force, is_spent
-from felixresp.engine.groups.consumers.handouts import SUSPEND, Member, brief_reason
+from felixresp.engine.groups.consumers.handouts import (
+    NOT_DISCONNECTED,
+    SUSPEND,
+    Member,
+    brief_reason,
+)
 from felixresp.engine.groups.consumers.progress import (
     note_entry,
     note_settled,
@@ -27,9 +32,10 @@ from felixresp.engine.groups.consumers.redeliveries import credit_holders
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.passed_over import Bits
-from felixresp.engine.groups.lapses import backoff_until, expire, is_over
+from felixresp.engine.groups.lapses import backoff_until, expire
 from felixresp.engine.groups.stats.duplicates import note_late_acks
 from felixresp.engine.groups.stats.task_runs import note_done, note_runs
+from felixresp.engine.groups.timeouts import is_over
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import may_be_gone
@@ -251,6 +257,7 @@ def extend(group: Group, id_: EntryID, ms: int, now_ms: int) -> int:
     granted = min(ms, group.visibility_max_ms)
     for handout in extend_to(group, (id_,), now_ms, now_ms + granted):
         handout.chosen, handout.reread = True, False
+        handout.disconnected_ms = NOT_DISCONNECTED
     return granted
 
 

@@ -158,6 +158,7 @@ def test_a_worker_keeps_its_time_to_reconnect(running, grace_ms, timeout_ms, lat
         ["XGROUP", "CREATE", "s", "g", 0, "MKSTREAM"], ["XADD", "s", "1-1", "f", "v"],
     ])  # fmt: skip
     alice.call(*READ, "alice", "STREAMS", "s", ">")
+    running.look(lambda _: pass_time(running, 1000))  # Or it may work unconnected.
     alice.close()
     running.until(lambda server: len(server.connections()) == 1)
 

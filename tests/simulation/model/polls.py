@@ -14,7 +14,6 @@ from tests.simulation.model.words import (
     Pending,
 )
 
-BACK_MS = 30  # who vanished has so long to come back: test_machine.py sees to it
 STAYS_MS = 10_000  # who still asks after that does not merely look
 
 
@@ -26,11 +25,7 @@ def attach(group: Group, ask: Ask) -> None:
         return
     if not connections:
         group.since[ask.member] = ask.now_ms
-        group.departures.pop(ask.member, None)
-        for id_ in group.held(ask.member):
-            item = group.pending[id_]
-            if item.returns_ms:  # it is back: it has its time again
-                item.deadline_ms, item.returns_ms = item.returns_ms, 0
+        _set_left(group, ask.member, -1)
     connections[ask.client] = False
 
 
@@ -44,27 +39,15 @@ def detach(group: Group, client: int, now_ms: int) -> None:
             if group.pending[id_].reserved_for == client:
                 group.pending[id_].reserved_for = 0
         if not connections and group.leases:
-            _leave(group, member, now_ms)
+            _set_left(group, member, now_ms)
 
 
-def _leave(group: Group, member: Member, now_ms: int) -> None:
-    grace_ms = group.number("disconnect-grace-ms")
-    follows = group.setting("claims-follow") == "connection"
+def _set_left(group: Group, member: Member, left_ms: int) -> None:
     for id_ in group.held(member):
         item = group.pending[id_]
-        if grace_ms >= 0:
-            latest_ms = max(item.deadline_ms, group.goes_on_until(item))
-            if follows or now_ms + grace_ms < latest_ms:
-                item.returns_ms = item.deadline_ms
-                item.deadline_ms = now_ms + grace_ms
-            else:
-                item.deadline_ms = latest_ms
-        elif follows:
-            item.deadline_ms = now_ms + group.visibility_ms
-    learns = group.setting("learn-visibility") == "yes"
-    holds = any(item.consumer == member[0] for item in group.pending.values())
-    if grace_ms < 0 and not follows and learns and holds:
-        group.departures[member] = now_ms + BACK_MS
+        if item.left_ms != left_ms:
+            item.left_ms, item.counts_down = left_ms, False
+            item.timer_ms, _ = group.end_of(item)
 
 
 def reclaim(group: Group, ask: Ask) -> None:

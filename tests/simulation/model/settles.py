@@ -126,8 +126,8 @@ def extend(
             continue
         item = group.pending[ids[0]]
         granted.append(min(ms, group.visibility_max_ms))
-        item.handed_ms, item.deadline_ms = now_ms, now_ms + granted[-1]
-        item.chosen, item.returns_ms = True, 0
+        item.handed_ms, item.chosen = now_ms, True
+        item.last_until(now_ms + granted[-1])
         if sum(i.handout == item.handout for i in group.pending.values()) > 1:
             group.next_handout()  # it parts from the others of its hand-out
             item.handout = group.handouts
@@ -190,18 +190,18 @@ def configure(group: Group, settings: dict[str, int | str], now_ms: int) -> None
 
 def _become_plain(group: Group) -> None:
     for item in group.pending.values():
-        item.reserved_for = item.deadline_ms = item.returns_ms = 0
+        item.reserved_for = 0
+        item.last_until(0)
         if item.state in (OWED, DELAYED, SUSPENDED):
             item.let_go()
     group.redriven.clear()
-    group.departures.clear()
 
 
 def _become_leased(group: Group, now_ms: int) -> None:
     for item in group.pending.values():
         item.attempts = 1
         if item.state == CLAIMED:
-            item.deadline_ms = now_ms + group.visibility_ms
+            item.last_until(now_ms + group.visibility_ms)
     low = min([group.cursor, *(id_ - 1 for id_ in group.pending)])
     group.cursor = group.settled_cursor = low
 
@@ -230,5 +230,3 @@ def forget_consumer(group: Group, name: bytes) -> None:
     group.worked.discard(name)
     for member in [m for m in group.connections if m[0] == name]:
         del group.connections[member]
-    for member in [m for m in group.departures if m[0] == name]:
-        del group.departures[member]

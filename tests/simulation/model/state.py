@@ -22,6 +22,7 @@ from tests.simulation.model.words import (
     Pending,
 )
 
+BACK_MS = 30  # who vanished has so long to come back: test_machine.py sees to it
 # what mode redis knows no limit of
 LIFTED: dict[str, int | str] = {
     "max-attempts": 0,
@@ -53,7 +54,6 @@ class Group:
     connections: dict[Member, dict[int, bool]] = field(default_factory=dict)
     once_reserved: dict[int, set[int]] = field(default_factory=dict)  # by client
     since: dict[Member, int] = field(default_factory=dict)  # it is connected
-    departures: dict[Member, int] = field(default_factory=dict)  # it is given up then
     # so long each consumer leaves others before it takes their work over; after a
     # restart that is not known of those who were there
     waits: dict[bytes, int] = field(default_factory=dict)
@@ -126,9 +126,8 @@ class Group:
         return blocks and len(self.dead) >= self.number("max-dead-letters")
 
     def next_deadline(self) -> int | None:
-        times = [item.deadline_ms for item in self.claimed() if item.deadline_ms]
+        times = [item.timer_ms for item in self.claimed() if item.timer_ms]
         times += [self.pending[i].until_ms for i in self.having(DELAYED, SUSPENDED)]
-        times += self.departures.values()
         return min(times, default=None)
 
     def claimed(self) -> list[Pending]:
@@ -189,7 +188,7 @@ class Group:
         item.owe()
         item.state, item.member, item.client = CLAIMED, ask.member, ask.client
         item.handed_ms, item.began_ms = ask.now_ms - ask.idle_ms, ask.now_ms
-        item.charged, item.returns_ms = False, 0
+        item.charged = False
         item.chosen, item.nonce = ask.visibility_ms is not None, nonce
         item.handout = self.handouts
         item.first_ms = item.first_ms or ask.now_ms
@@ -197,11 +196,11 @@ class Group:
 
     def beat(self, item: Pending, now_ms: int, handed_ms: int) -> None:
         """The same claim goes on, with its full time again."""
-        before_ms = item.deadline_ms
-        item.handed_ms, item.returns_ms = handed_ms, 0
+        before_ms, _ = self.end_of(item)
+        item.handed_ms = handed_ms
         self.give_time(item, now_ms)
         if item.chosen:
-            item.deadline_ms = max(item.deadline_ms, before_ms)
+            item.last_until(max(item.deadline_ms, before_ms))
 
     def give_time(
         self, item: Pending, now_ms: int, wanted_ms: int | None = None
@@ -209,7 +208,7 @@ class Group:
         given_ms = self.visibility_ms
         if wanted_ms is not None:
             given_ms = min(wanted_ms, self.visibility_max_ms)
-        item.deadline_ms = now_ms + given_ms if self.leases else 0
+        item.last_until(now_ms + given_ms if self.leases else 0)
 
     def delay(self, id_: int, policy: str, now_ms: int) -> int:
         """When an entry that failed may go out again; 0 at once."""
@@ -227,38 +226,47 @@ class Group:
         for id_ in self.having(DELAYED, SUSPENDED):
             if self.pending[id_].until_ms <= now_ms:
                 self.pending[id_].owe()
-        for member, due_ms in list(self.departures.items()):
-            if due_ms <= now_ms:
-                self._give_up(member, due_ms)
         for id_ in self.having(CLAIMED):
-            if 0 < self.pending[id_].deadline_ms <= now_ms:
+            if 0 < self.pending[id_].timer_ms <= now_ms:
                 self._lapse(id_, now_ms)
 
-    def _give_up(self, member: Member, due_ms: int) -> None:
-        """It did not come back. Each run has a timeout that was set: that is granted
-        also to who is gone."""
-        del self.departures[member]
-        for id_ in self.held(member):
-            item = self.pending[id_]
-            over = item.handed_ms + self.visibility_ms <= due_ms < item.deadline_ms
-            if over and not item.chosen:
-                item.returns_ms, item.deadline_ms = item.deadline_ms, due_ms
+    def end_of(self, item: Pending) -> tuple[int, bytes]:
+        """When and how the claim ends, unless it is renewed. Each run has a timeout
+        that was set, which the default grace period spares."""
+        if item.left_ms < 0:
+            return item.deadline_ms, b"lapse"
+        grace_ms = self.number("disconnect-grace-ms")
+        if self.setting("claims-follow") == "connection":
+            if grace_ms < 0:
+                return item.left_ms + self.visibility_ms, b"lapse"
+            return item.left_ms + grace_ms, b"disconnect"
+        gone_ms = item.left_ms + (BACK_MS if grace_ms < 0 else grace_ms)
+        latest_ms = max(item.deadline_ms, self.goes_on_until(item))
+        if latest_ms <= gone_ms:
+            return latest_ms, b"lapse"
+        is_exact = item.chosen or self.setting("learn-visibility") == "no"
+        if grace_ms < 0 and (is_exact or item.handed_ms + self.visibility_ms > gone_ms):
+            return max(item.deadline_ms, gone_ms), b"lapse"
+        return gone_ms, b"disconnect"
 
     def _lapse(self, id_: int, now_ms: int) -> None:
         item = self.pending[id_]
-        latest_ms = self.goes_on_until(item)
-        is_present = self.is_connected(item) or item.member in self.departures
-        if is_present and now_ms < latest_ms:
-            item.deadline_ms = min(now_ms + self.visibility_ms, latest_ms)
+        (end_ms, how), latest_ms = self.end_of(item), self.goes_on_until(item)
+        if now_ms < end_ms and item.counts_down and self.durable_claims:
+            item.count_down(now_ms)
+        elif now_ms < end_ms:
+            item.timer_ms = end_ms
+        elif self.is_connected(item) and now_ms < latest_ms:
+            item.last_until(min(now_ms + self.visibility_ms, latest_ms))
         elif id_ not in self.entries:
             self.skip(id_)
-        elif item.returns_ms and self.number("disconnect-grace-ms") >= 0:
-            item.tell(now_ms, b"disconnect")
+        elif how == b"disconnect" and self.number("disconnect-grace-ms") >= 0:
+            item.tell(now_ms, how)
             item.owe()
         elif self.spent(id_):
-            self.bury(id_, now_ms, b"disconnect" if item.returns_ms else b"lapse")
+            self.bury(id_, now_ms, how)
         else:
-            item.tell(now_ms, b"disconnect" if item.returns_ms else b"lapse")
+            item.tell(now_ms, how)
             policy = str(self.setting("lapse-backoff"))
             if policy == "none":
                 item.owe()
@@ -296,8 +304,6 @@ class Group:
         for item in self.pending.values():
             item.client = item.reserved_for = 0
             item.charged = item.chosen = False
-            if item.returns_ms:
-                item.deadline_ms, item.returns_ms = item.returns_ms, 0
             latest_ms = now_ms + self.visibility_max_ms
             item.until_ms = min(item.until_ms, latest_ms)
             if item.state == CLAIMED and not (kept and self._may_stand(item, now_ms)):
@@ -314,8 +320,10 @@ class Group:
                     item.deadline_ms = back_ms
                 elif item.deadline_ms < min(back_ms, most_ms):
                     item.deadline_ms = min(back_ms, most_ms)
+                item.last_until(item.deadline_ms)
                 if self.durable_claims and item.deadline_ms < now_ms + grace_ms:
-                    item.handed_ms, item.deadline_ms = now_ms, now_ms + grace_ms
+                    item.last_until(now_ms + grace_ms)
+                    item.count_down(now_ms)
                 item.chosen = item.deadline_ms > max(back_ms, most_ms)
         self.consumers = dict.fromkeys(self.consumers, now_ms)
 
@@ -328,7 +336,6 @@ class Group:
 
     def _forget_clients(self) -> None:
         self.connections.clear()
-        self.departures.clear()
         self.waits.clear()
         self.strangers = set(self.consumers)
 
@@ -337,7 +344,7 @@ class Group:
         self._forget_clients()
         self.capped = self.skipped = self.recovered_tail = 0
         for item in self.pending.values():
-            item.client = item.reserved_for = item.returns_ms = item.nonce = 0
+            item.client = item.reserved_for = item.nonce = 0
             item.charged = item.chosen = False
             if item.state in (DELAYED, SUSPENDED):
                 item.until_ms = max(item.until_ms, now_ms)

@@ -82,7 +82,9 @@ class Pending:
     chosen: bool = False  # the client chose the deadline
     nonce: int = 0
     handout: int = 0  # entries with the same number share a claim
-    returns_ms: int = 0  # its member left; the deadline to go back to
+    left_ms: int = -1  # when its member disconnected
+    timer_ms: int = 0
+    counts_down: bool = False  # its grace period after a restart
     reserved_for: int = 0
     attempts: int = 0
     deliveries: int = 0
@@ -121,6 +123,14 @@ class Pending:
             self.story.append(Attempt(*told))
             del self.story[:-16]
 
+    def last_until(self, deadline_ms: int) -> None:
+        self.deadline_ms = self.timer_ms = deadline_ms
+        self.left_ms, self.counts_down = -1, False
+
+    def count_down(self, now_ms: int) -> None:
+        self.handed_ms, self.counts_down = now_ms, True
+        self.timer_ms = min(self.deadline_ms, now_ms + 1000)
+
     def owe(self) -> None:
         self.state, self.reserved_for, self.until_ms = OWED, 0, 0
 
@@ -128,7 +138,8 @@ class Pending:
         """Nobody's; owed, or delayed until then."""
         self.owe()
         self.member, self.handed_ms, self.began_ms, self.nonce = None, 0, 0, 0
-        self.deadline_ms = self.handout = self.returns_ms = 0
+        self.handout = 0
+        self.last_until(0)
         if until_ms:
             self.state, self.until_ms = state, until_ms
 

@@ -9,40 +9,25 @@ from __future__ import annotations
 
 from typing import Final
 
-from felixresp.config import SETTINGS
 from felixresp.engine.changes import Configured
 from felixresp.engine.groups.consumers.handouts import (
     MIN_IDLE_UNKNOWN,
-    Consumer,
     Member,
 )
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.timeouts import has_set_timeout, learned_of, learns
 
 _LONG_LIVED_MS: Final = 10_000  # A one-off script has disconnected by then.
-_TIMEOUT: Final = "visibility-timeout-ms"
-_DEFAULT_TIMEOUT_MS: Final = SETTINGS[f"group-{_TIMEOUT}"].default
 
 
-def has_set_timeout(group: Group) -> bool:
-    return _TIMEOUT in group.own_settings or group.visibility_ms != _DEFAULT_TIMEOUT_MS
-
-
-def has_default_timeout(group: Group) -> bool:
-    """Whether it is left to the server how long a job may take."""
-    return group.settings.group_learn_visibility == "yes" and not has_set_timeout(group)
-
-
-def learned_of(group: Group, consumer: Consumer) -> int:
-    """How long this consumer waits before it takes over claims."""
-    if consumer.hinted_idle_ms and not has_set_timeout(group):
-        return max(consumer.min_idle_ms, consumer.hinted_idle_ms)
-    return consumer.min_idle_ms
+def takes_hints(group: Group) -> bool:
+    return learns(group) and not has_set_timeout(group)
 
 
 def learn(group: Group, member: Member, min_idle_ms: int, now_ms: int) -> bool:
     """Learn from a member's min-idle-time how long its own claims may last, and those
     of the group if it is a worker. Returns True if the group's timeout changed."""
-    if group.settings.group_learn_visibility != "yes":
+    if not learns(group):
         return False
     waits_ms = min(min_idle_ms, group.visibility_max_ms)
     member.consumer.min_idle_ms = waits_ms
@@ -52,7 +37,7 @@ def learn(group: Group, member: Member, min_idle_ms: int, now_ms: int) -> bool:
 def learn_hint(group: Group, member: Member, idle_ms: int, now_ms: int) -> None:
     """Like learn(), but it yields to a timeout that is set, and lowers nothing."""
     consumer, waits_ms = member.consumer, min(idle_ms, group.visibility_max_ms)
-    if not has_default_timeout(group):
+    if not takes_hints(group):
         return
     if consumer.min_idle_ms == MIN_IDLE_UNKNOWN:
         if waits_ms < group.learned_visibility_ms:

@@ -14,11 +14,14 @@ from felixresp.engine.changes import (
     Finished,
     HandedBack,
 )
-from felixresp.engine.groups.claims import extend_all, still_claimed
-from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Consumer, Member
+from felixresp.engine.groups.claims import follow_deadline, still_claimed
+from felixresp.engine.groups.consumers.handouts import (
+    DEFAULT_USER,
+    NOT_DISCONNECTED,
+    Consumer,
+    Member,
+)
 from felixresp.engine.groups.consumers.learning import forget
-from felixresp.engine.groups.consumers.liveness import depart, renewable_until
-from felixresp.engine.groups.consumers.prefetch import update_deadlines
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 
@@ -104,16 +107,8 @@ def detach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
         if group.reserved.get(id_) == client_id:
             group.unreserve([id_])
     attachment.end()
-    if member.connections or not group.mode.leases:
-        return
-    grace_ms = group.settings.group_disconnect_grace_ms
-    follows = group.settings.group_claims_follow == "connection"
-    if grace_ms >= 0:
-        _leave(group, member, now_ms + grace_ms, later=follows)
-    elif follows:
-        _leave(group, member, now_ms + group.visibility_ms, later=True, as_failure=True)
-    elif group.settings.group_learn_visibility == "yes":
-        depart(group, member, now_ms)
+    if group.mode.leases and not member.connections:
+        _set_disconnected(group, member, now_ms)
 
 
 def remove_consumer(
@@ -185,40 +180,17 @@ def drop_unused(group: Group, now_ms: int) -> None:
 def _attach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
     if not member.connections:
         member.since_ms = now_ms
-        group.departures.pop(member, None)
-        for handout in member.handouts():
-            if handout.member_left and still_claimed(group, handout):
-                handout.member_left = False
-                handout.deadline_ms = handout.returns_ms
-                group.arm(handout)
+        if group.mode.leases:
+            _set_disconnected(group, member, NOT_DISCONNECTED)
     group.ledger.connections.add(client_id, group, member)
 
 
-def _leave(
-    group: Group,
-    member: Member,
-    deadline_ms: int,
-    *,
-    later: bool,
-    as_failure: bool = False,
-) -> None:
-    """End a disconnected member's claims at ``deadline_ms``.
-
-    An earlier deadline is postponed as far as the claim would have been renewed, or
-    with ``later`` in any case. With ``as_failure``, the claims expire like any other,
-    subject to max-attempts and lapse-backoff.
-    """
-    update_deadlines(group, [member.consumer])
+def _set_disconnected(group: Group, member: Member, at_ms: int) -> None:
+    """Start or end the grace period of the member's claims."""
     for handout in member.handouts():
-        latest_ms = max(handout.deadline_ms, renewable_until(group, handout))
-        if not later and latest_ms <= deadline_ms:
-            if handout.deadline_ms < latest_ms:
-                extend_all(group, handout, latest_ms)
-        elif as_failure:
-            extend_all(group, handout, deadline_ms)
-        elif still_claimed(group, handout):
-            handout.end_early(deadline_ms)
-            group.arm(handout)
+        if handout.timer_ms and handout.disconnected_ms != at_ms:
+            handout.disconnected_ms, handout.counts_down = at_ms, False
+            follow_deadline(group, handout)
 
 
 def _belongs_to(group: Group, id_: EntryID, user: bytes) -> bool:

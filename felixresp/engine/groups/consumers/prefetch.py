@@ -1,17 +1,15 @@
-"""Make the default visibility timeout measure a job, not its wait in a buffer.
+"""Apply a worker's acks to the claims that wait in its buffer: rule 2 of timeouts.py.
 
-A claim's timeout restarts whenever its worker settles an entry that it got earlier: see
-progress.py. A hand-out's deadline learns of that only when it is due or must be stored,
-so until then it is a lower bound, and deadline_of() has the true one.
+An ack only notes its position: see progress.py. A hand-out learns of it when its timer
+is due, or when its deadline must be stored.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from felixresp.engine.groups.claims import extend_to, still_claimed
+from felixresp.engine.groups.claims import extend_to, follow_deadline, still_claimed
 from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
-from felixresp.engine.groups.consumers.learning import has_default_timeout
 from felixresp.engine.groups.consumers.progress import (
     UNKNOWN_ORDER,
     is_skipped,
@@ -19,26 +17,21 @@ from felixresp.engine.groups.consumers.progress import (
     share_progress,
 )
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.timeouts import may_have_restarted, restart_ms
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.stream import Stream
 
 
 def started_ms(group: Group, handout: HandOut, id_: EntryID) -> int:
     """Since when the worker may have been running the entry's job."""
-    return max(handout.began_ms, handout.restarted_ms, _restart_ms(group, handout, id_))
-
-
-def deadline_of(group: Group, handout: HandOut, id_: EntryID) -> int:
-    """When the claim on one entry expires; 0 if claims do not."""
-    restart_ms = _restart_ms(group, handout, id_)
-    return max(handout.deadline_ms, restart_ms and restart_ms + group.visibility_ms)
+    return max(handout.began_ms, handout.restarted_ms, restart_ms(group, handout, id_))
 
 
 def restart_timeouts(
     group: Group, handout: HandOut, ids: list[EntryID]
 ) -> list[EntryID]:
     """Extend those of these claims whose timeouts have restarted; return the rest."""
-    if not _may_have_restarted(group, handout):
+    if not may_have_restarted(group, handout):
         return ids
     by_time: dict[int, list[EntryID]] = {}
     for id_ in ids:
@@ -49,6 +42,7 @@ def restart_timeouts(
         deadline_ms = max(handout.deadline_ms, at_ms + group.visibility_ms)
         for part in extend_to(group, tuple(restarted), handout.handed_ms, deadline_ms):
             part.restarted_ms = at_ms
+            follow_deadline(group, part)
     return unchanged
 
 
@@ -65,7 +59,7 @@ def update_deadlines(group: Group, consumers: Iterable[Consumer]) -> None:
     """Give the consumers' hand-outs their true deadlines."""
     for consumer in consumers:
         for handout in consumer.handouts if consumer.progress is not None else ():
-            if _may_have_restarted(group, handout):
+            if may_have_restarted(group, handout):
                 restart_timeouts(group, handout, still_claimed(group, handout))
 
 
@@ -109,22 +103,3 @@ def _restore_reply(handouts: list[HandOut]) -> None:
     rank = group.ledger.next_rank()
     for handout in handouts:
         handout.rank, handout.order = rank, None if ascends else UNKNOWN_ORDER
-
-
-def _restart_ms(group: Group, handout: HandOut, id_: EntryID) -> int:
-    """A restart of the entry's timeout that its hand-out does not know yet, or 0."""
-    if not _may_have_restarted(group, handout):
-        return 0
-    at_ms = last_ack_before_ms(handout, id_)
-    return at_ms if at_ms > handout.timed_from_ms else 0
-
-
-def _may_have_restarted(group: Group, handout: HandOut) -> bool:
-    """A deadline stays if it was chosen, told by XPOLL, or set by a disconnect."""
-    consumer = handout.consumer
-    return (
-        consumer is not None
-        and consumer.last_ack_ms > handout.timed_from_ms
-        and not (handout.chosen or handout.nonce or handout.member_left)
-        and has_default_timeout(group)
-    )

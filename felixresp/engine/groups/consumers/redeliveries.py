@@ -56,12 +56,17 @@ def keep_holders(group: Group, ids: Iterable[EntryID]) -> None:
     """Call before these pending entries are delivered again."""
     for id_ in ids:
         handout = group.pending[id_]
-        is_gone = handout.consumer is None or handout.member_left
+        is_gone = handout.consumer is None or _ended_by_disconnect(group, id_)
         if not (is_gone or handout.nonce or is_skipped(handout, id_)):
             if group.redeliveries is None:
                 group.redeliveries = Redeliveries()
             lost_ms = handout.due_ms if id_ in group.owed else group.ledger.now_ms
             group.redeliveries.add(handout, id_, lost_ms)
+
+
+def _ended_by_disconnect(group: Group, id_: EntryID) -> bool:
+    history = group.histories.get(id_) if id_ in group.owed else None
+    return history[-1].how == b"disconnect" if history else False
 
 
 def forget_holders(group: Group, ids: Iterable[EntryID]) -> None:

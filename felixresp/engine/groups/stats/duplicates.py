@@ -11,7 +11,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from felixresp.engine.groups.consumers.learning import has_default_timeout
+from felixresp.engine.groups.timeouts import acks_restart
 from felixresp.engine.ids import EntryID
 from felixresp.engine.rates import MINUTE_MS
 
@@ -88,12 +88,12 @@ class Duplicates:
 def watch_expiries(group: Group, expired: dict[HandOut, list[EntryID]]) -> None:
     """Of each expiring claim, watch the first job: its worker has got to that one."""
     prefetched: Counter[Consumer | None] = Counter()
-    for handout in expired if has_default_timeout(group) else ():
+    for handout in expired if acks_restart(group) else ():
         prefetched[handout.consumer] += len(handout.ids)
     for handout, ids in expired.items():
         consumer = handout.consumer
         # Otherwise the group's timeout is not the cause.
-        if ids and consumer and not (handout.chosen or handout.member_left):
+        if ids and consumer and not handout.chosen:
             batch, since_ms = max(prefetched[consumer], 1), handout.timed_from_ms
             _duplicates_of(group).note_expiry(ids[0], consumer.name, since_ms, batch)
 

@@ -301,6 +301,6 @@ def _claim(handout: HandOut) -> Claim:
         user,
         handout.handed_ms,
         handout.began_ms,
-        handout.returns_ms if handout.member_left else handout.deadline_ms,
+        handout.deadline_ms,
         handout.nonce,
     )

@@ -1,0 +1,303 @@
+"""When does a claim end? Expiry, reports and recovery all ask here.
+
+1. In mode redis, never. Otherwise at its deadline: one visibility timeout after its
+   delivery or heartbeat, or after the time that XPOLL or XEXTEND chose.
+2. The default timeout restarts when the worker settles a job that it got earlier.
+3. While its worker is connected, the claim is renewed: up to the learned timeout, or
+   with ``claims-follow connection`` up to ``follow-max-ms``.
+4. Once the worker has disconnected, the claim ends with a grace period at the latest.
+   The default grace period spares a timeout that was set or chosen, and the timeout of
+   a worker that works without a connection.
+5. The time of a long script does not count. After any other outage, a durable claim
+   gets up to 15 s. Other claims end in a crash; those under rule 2 outlast a stop.
+
+``learn-visibility no`` turns off rule 2, learned timeouts and the default grace period.
+Nothing here changes a claim. Its timer is only a lower bound: see lapses.py.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from felixresp.config import SETTINGS
+from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
+from felixresp.engine.groups.consumers.progress import last_ack_before_ms
+from felixresp.engine.ids import EntryID
+from felixresp.engine.outages import GRACE_MS
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+
+TIMEOUT: Final = "visibility-timeout-ms"
+_DEFAULT_TIMEOUT_MS: Final = int(SETTINGS[f"group-{TIMEOUT}"].default)
+# The default grace period. Clients wait before they reconnect: FastStream for 5 s.
+_RECONNECT_GRACE_MS = 10_000
+# A client that closes this soon after a delivery works without a connection.
+_QUICK_CLOSE_MS: Final = 1000
+# In a stall no claim is renewed more often. The time between two stalls is longer.
+_STALL_STEP_MS: Final = 500
+
+
+def is_over(group: Group, id_: EntryID, now_ms: int) -> bool:
+    """Whether the claim has ended, even if expire() has not processed it yet."""
+    handout, until_ms = group.pending[id_], min(now_ms, group.ledger.caught_up_ms)
+    if handout.timer_ms > until_ms:
+        return False
+    is_due = 0 < deadline_of(group, handout, id_) <= until_ms
+    return is_due and not goes_on(group, handout, now_ms)
+
+
+def goes_on(group: Group, handout: HandOut, now_ms: int) -> bool:
+    """Whether a claim whose timer is due has more time."""
+    return (
+        first_deadline(group, handout) > min(now_ms, group.ledger.caught_up_ms)
+        or renewed_deadline(group, handout, now_ms) > 0
+        or outage_grace_ms(group, handout, now_ms) > 0
+    )
+
+
+# --- 1. the deadline
+
+
+def deadline_after(group: Group, now_ms: int, visibility_ms: int | None = None) -> int:
+    """The deadline of a claim made now; 0 if claims do not expire."""
+    if not group.mode.leases:
+        return 0
+    if visibility_ms is None:
+        return now_ms + group.visibility_ms
+    return now_ms + min(visibility_ms, group.visibility_max_ms)
+
+
+def deadline_of(group: Group, handout: HandOut, id_: EntryID) -> int:
+    """When the claim on one entry ends unless it is renewed; 0 for never."""
+    from_ms = max(handout.timed_from_ms, restart_ms(group, handout, id_))
+    return max(_deadline(group, handout, from_ms), handout.timer_ms)
+
+
+def first_deadline(group: Group, handout: HandOut) -> int:
+    """The deadline of a whole hand-out, without the acks that it does not know yet."""
+    return _deadline(group, handout, handout.timed_from_ms)
+
+
+def _deadline(group: Group, handout: HandOut, from_ms: int) -> int:
+    """The deadline of a claim whose timeout began at ``from_ms``."""
+    deadline_ms = handout.deadline_ms
+    if not deadline_ms:
+        return 0
+    if from_ms > handout.timed_from_ms:
+        deadline_ms = max(deadline_ms, from_ms + group.visibility_ms)
+    lost_ms = script_ms(group, handout, from_ms)
+    deadline_ms += lost_ms
+    if not handout.is_disconnected:
+        return deadline_ms
+    grace_end_ms = _grace_end_ms(group, handout)
+    if not _keeps_timeout(group, handout, from_ms):
+        deadline_ms = min(deadline_ms, grace_end_ms)
+    if _follows_connection(group):
+        return max(deadline_ms, grace_end_ms)
+    renewable_ms = _renewable_until(group, handout, from_ms) + lost_ms
+    return max(deadline_ms, min(renewable_ms, grace_end_ms))
+
+
+def has_set_timeout(group: Group) -> bool:
+    """XGROUP DESCRIBE shows this as ``visibility-set``."""
+    return TIMEOUT in group.own_settings or group.visibility_ms != _DEFAULT_TIMEOUT_MS
+
+
+def learns(group: Group) -> bool:
+    return group.settings.group_learn_visibility == "yes"
+
+
+# --- 2. acks: progress.py notes them
+
+
+def acks_restart(group: Group) -> bool:
+    return learns(group) and not has_set_timeout(group)
+
+
+def may_have_restarted(group: Group, handout: HandOut) -> bool:
+    """A deadline stays if it was chosen, or told by XPOLL."""
+    consumer = handout.consumer
+    return (
+        consumer is not None
+        and consumer.last_ack_ms > handout.timed_from_ms
+        and not (handout.chosen or handout.nonce)
+        and acks_restart(group)
+    )
+
+
+def restart_ms(group: Group, handout: HandOut, id_: EntryID) -> int:
+    """A restart of the entry's timeout that its hand-out does not know yet, or 0."""
+    if not may_have_restarted(group, handout):
+        return 0
+    at_ms = last_ack_before_ms(handout, id_)
+    return at_ms if at_ms > handout.timed_from_ms else 0
+
+
+# --- 3. renewal: learning.py learns the timeouts
+
+
+def renewed_deadline(group: Group, handout: HandOut, now_ms: int) -> int:
+    """The next deadline of a claim that is due; 0 if it is not renewed.
+
+    It is not if it began in the future: the clock was ahead then, and the claim could
+    be renewed indefinitely.
+    """
+    if not _is_connected(handout) or handout.began_ms > now_ms:
+        return 0
+    until_ms = _renewable_until(group, handout, handout.timed_from_ms)
+    if until_ms + script_ms(group, handout, handout.timed_from_ms) <= now_ms:
+        return 0
+    return min(now_ms + group.visibility_ms, until_ms)
+
+
+def is_being_renewed(group: Group, handout: HandOut) -> bool:
+    """Whether the claim's deadline is likely to move: its member is connected, and
+    has extended it before or has it renewed by the server."""
+    if not (handout.deadline_ms and _is_connected(handout)):
+        return False
+    if handout.handed_ms > handout.began_ms and not handout.reread:
+        return True
+    return _renewable_until(group, handout, handout.timed_from_ms) > handout.deadline_ms
+
+
+def learned_of(group: Group, consumer: Consumer) -> int:
+    """How long this consumer waits before it takes over claims."""
+    if consumer.hinted_idle_ms and not has_set_timeout(group):
+        return max(consumer.min_idle_ms, consumer.hinted_idle_ms)
+    return consumer.min_idle_ms
+
+
+def _renewable_until(group: Group, handout: HandOut, from_ms: int) -> int:
+    if _follows_connection(group):
+        until_ms = handout.began_ms + group.settings.group_follow_max_ms
+        member = handout.member
+        if member is not None and member.heartbeat_ms:  # It may be frozen.
+            return min(until_ms, handout.handed_ms + member.heartbeat_ms)
+        return until_ms
+    consumer = handout.consumer
+    if consumer is None or handout.chosen or not learns(group):
+        return 0
+    return from_ms + max(group.learned_visibility_ms, learned_of(group, consumer))
+
+
+def _follows_connection(group: Group) -> bool:
+    return group.settings.group_claims_follow == "connection"
+
+
+def _is_connected(handout: HandOut) -> bool:
+    return handout.member is not None and len(handout.member.connections) > 0
+
+
+# --- 4. disconnects: members.py notes them
+
+
+def has_set_grace(group: Group) -> bool:
+    return group.settings.group_disconnect_grace_ms >= 0
+
+
+def is_cut_short(group: Group, handout: HandOut) -> bool:
+    """Whether it is a disconnect that ends the claim, and not its timeout."""
+    from_ms = handout.timed_from_ms
+    if not handout.is_disconnected or _keeps_timeout(group, handout, from_ms):
+        return False
+    if _follows_connection(group):
+        return has_set_grace(group)  # Otherwise it has had a whole timeout.
+    end_ms = max(handout.deadline_ms, _renewable_until(group, handout, from_ms))
+    return _grace_end_ms(group, handout) < end_ms + script_ms(group, handout, from_ms)
+
+
+def _grace_ms(group: Group) -> int:
+    if has_set_grace(group):
+        return group.settings.group_disconnect_grace_ms
+    return group.visibility_ms if _follows_connection(group) else _RECONNECT_GRACE_MS
+
+
+def _grace_end_ms(group: Group, handout: HandOut) -> int:
+    closed_ms = handout.disconnected_ms
+    return closed_ms + _grace_ms(group) + script_ms(group, handout, closed_ms)
+
+
+def _keeps_timeout(group: Group, handout: HandOut, from_ms: int) -> bool:
+    """Whether the claim's timeout may outlast the grace period."""
+    member, closed_ms = handout.member, handout.disconnected_ms
+    assert member is not None
+    is_default = not (has_set_grace(group) or _follows_connection(group))
+    if is_default and (handout.chosen or not learns(group)):
+        return True
+    timeout_ms = group.visibility_ms + script_ms(group, handout, from_ms)
+    if from_ms + timeout_ms <= _grace_end_ms(group, handout):
+        return False  # It ends earlier anyway, or was only renewed.
+    if not is_default:  # A grace period that holds a whole timeout cuts none short.
+        return from_ms > handout.handed_ms and _grace_ms(group) >= group.visibility_ms
+    if has_set_timeout(group) or member.consumer.last_ack_ms > closed_ms:
+        return True
+    return not member.since_ms <= handout.began_ms <= closed_ms - _QUICK_CLOSE_MS
+
+
+# --- 5. outages: engine/outages.py has their record
+
+
+def script_ms(group: Group, handout: HandOut, since_ms: int) -> int:
+    """The time that the claim has lost to long scripts since then."""
+    return group.ledger.outages.scripts.ms_since(max(since_ms, handout.began_ms))
+
+
+def outage_grace_ms(group: Group, handout: HandOut, now_ms: int) -> int:
+    """What is left of a durable claim if stalls do not count, up to GRACE_MS."""
+    if not group.durable_claims:
+        return 0
+    stalls = group.ledger.outages.stalls
+    deadline_ms = max(first_deadline(group, handout), handout.timer_ms)
+    lost_ms = stalls.ms_between(handout.timed_from_ms, now_ms)
+    left_ms = min(deadline_ms + lost_ms - now_ms, GRACE_MS)
+    return max(left_ms, _STALL_STEP_MS) if stalls.is_ongoing else left_ms
+
+
+class Resumed(NamedTuple):
+    """A claim after a downtime; see the fields of HandOut."""
+
+    handed_ms: int
+    deadline_ms: int
+    chosen: bool = False
+    counts_down: bool = False
+
+
+def after_downtime(
+    group: Group, handout: HandOut, now_ms: int, *, crashed: bool
+) -> Resumed | None:
+    """What a stored claim becomes when the server starts; None if it has ended.
+
+    No store knows how long the server was down, and the clock may have been set back.
+    So a claim keeps no more time than it had at its last renewal.
+    """
+    if handout.member is None or (crashed and not group.durable_claims):
+        return None
+    handed_ms = min(handout.handed_ms, now_ms)
+    if not group.mode.leases:
+        return Resumed(handed_ms, 0)
+    length_ms = handout.deadline_ms - handout.handed_ms
+    deadline_ms = min(handed_ms + length_ms, now_ms + group.visibility_max_ms)
+    grace_ms = min(deadline_ms - handed_ms, GRACE_MS, group.visibility_max_ms)
+    reconnect_ms = now_ms + group.visibility_ms
+    latest_ms = _renewable_until(group, handout, handout.timed_from_ms)
+    is_exact = handout.nonce != 0 or length_ms < group.visibility_ms
+    is_running = max(first_deadline(group, handout), latest_ms) > now_ms
+    if _follows_connection(group):
+        deadline_ms = reconnect_ms
+    elif acks_restart(group) and not (is_exact or group.durable_claims):
+        # A busy worker reconnects only after its job, so it gets all the learned time.
+        learned_ms = min(latest_ms, now_ms + group.learned_visibility_ms)
+        deadline_ms = max(deadline_ms, learned_ms)
+        if deadline_ms < now_ms + GRACE_MS:
+            deadline_ms = now_ms + _DEFAULT_TIMEOUT_MS
+    elif is_running or group.durable_claims:
+        deadline_ms = max(deadline_ms, min(reconnect_ms, latest_ms))
+    else:
+        return None
+    needs_grace = group.durable_claims and deadline_ms < now_ms + grace_ms
+    if needs_grace:
+        handed_ms, deadline_ms = now_ms, now_ms + grace_ms
+    # A deadline beyond the group's timeout must have been the client's choice.
+    chosen = deadline_ms > max(reconnect_ms, latest_ms)
+    return Resumed(handed_ms, deadline_ms, chosen, needs_grace)
