@@ -1,8 +1,8 @@
 """Tell a worker's XPENDING IDLE and XCLAIM from those of a monitor or a person.
 
-Their idle time counts for the visibility timeout only if the same connection polls the
-group with ``>``. Many workers look for abandoned jobs before their first poll, so a
-connection keeps its hint until then.
+They show a recovery loop, whose idle time counts for the visibility timeout, only if
+the same connection polls the group with ``>``. Many workers look for abandoned jobs
+before their first poll, so a connection keeps its hint until then.
 """
 
 from __future__ import annotations
@@ -24,9 +24,8 @@ _SYMFONY_IDLE_MS: Final = 3_600_000  # The default of its redeliver_timeout.
 
 
 def note_hint(ctx: Context, group: Group, idle_ms: int) -> None:
-    if idle_ms <= group.visibility_ms or not takes_hints(group):
-        return
-    _keep(ctx, group, idle_ms)
+    is_longer = idle_ms > group.visibility_ms and takes_hints(group)
+    _keep(ctx, group, idle_ms if is_longer else 0)
     member = group.ledger.connections.polling_member(ctx.client.id, group)
     if member is not None:
         apply_hint(ctx, group, member)
@@ -35,11 +34,11 @@ def note_hint(ctx: Context, group: Group, idle_ms: int) -> None:
 def note_search(ctx: Context, group: Group) -> None:
     """The connection asks for the oldest pending entry. Symfony Messenger does so right
     after reading its history, and states no time: guess it, unless one is known."""
-    last, hints = ctx.client.attachment, ctx.client.idle_hints
+    last, hints = ctx.client.attachment, ctx.client.idle_hints or {}
     if last is None or last.member is None or last.group is not group:
         return
     consumer = last.member.consumer
-    is_known = learned_of(group, consumer) > 0 or group.number in (hints or ())
+    is_known = learned_of(group, consumer) > 0 or hints.get(group.number, 0) > 0
     if last.read_history and not consumer.holds_any and not is_known:
         note_hint(ctx, group, _SYMFONY_IDLE_MS)
 
@@ -61,8 +60,10 @@ def apply_hint(ctx: Context, group: Group, member: Member) -> None:
     hints = ctx.client.idle_hints
     if hints is None or group.number not in hints:
         return
-    learn_hint(group, member, hints[group.number], ctx.now_ms)
-    if is_worker(member, ctx.now_ms):
+    group.activity.last_recovery_ms = ctx.now_ms
+    if idle_ms := hints[group.number]:
+        learn_hint(group, member, idle_ms, ctx.now_ms)
+    if not idle_ms or is_worker(member, ctx.now_ms):
         del hints[group.number]
         ctx.client.idle_hints = hints or None
 

@@ -41,7 +41,7 @@ FIELDS = {
         delayed owed oldest finished finished-rate dead-letters dead-hour workers
         last-poll blocked-by keys keys-blocked rate key-rate expired deliverable
         consumers longest-run longest-run-id failing-since failing-id suspended
-        ran-twice advised-timeout group-count
+        ran-twice advised-timeout mode last-recovery group-count
         scheduled next-due cron-schedules retention held-by group id state due-field
         unique-field max-backlog scheduled""",
     "XGROUP DESCRIBE jobs workers": """
@@ -50,7 +50,8 @@ FIELDS = {
         polls-capped skipped lapsed-while-connected mode paused visibility-ms
         visibility-learned settings state since finished finished-rate blocked-since
         allowed allowed-on-jobs allowed-on-many-jobs
-        keys keys-ready unseen expired suspended""",
+        keys keys-ready unseen expired suspended
+        visibility-set chosen-settings measured""",
     "XGROUP WORKERS jobs workers": (
         "name holds oldest attempts since until last-poll connected"
     ),

@@ -130,6 +130,8 @@ def _check_pending(group: Group, model: naive.Group, id_: int) -> None:
 
 def _check_counts(group: Group, model: naive.Group) -> None:
     same(Promise.COUNTS, group.in_flight, model.in_flight)
+    if model.leases:
+        same(Promise.COUNTS, group.room_in_flight, model.room_in_flight)
     same(Promise.COUNTS, list(group.owed_from()), model.having(OWED))
     same(Promise.COUNTS, sorted(group.claimed()), model.having(CLAIMED))
     behind = [i for i in group.behind if i in group.pending]

@@ -1,16 +1,24 @@
-"""What ``felixresp explain`` suggests for each state of a group."""
+"""What ``felixresp explain`` suggests for a group's state, and for its mode."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
-from felixresp.tools.display.escaping import printable
+from felixresp.cli.output.terminal import Terminal
+from felixresp.tools.display.escaping import printable, wrapped
 from felixresp.tools.display.explanations import quoted
 from felixresp.tools.display.hints import hint, redis_hint
+from felixresp.tools.display.lease_advice import (
+    lease_commands,
+    lease_figures,
+    lease_sentences,
+    lease_title,
+)
 from felixresp.tools.queries.details import Position
 from felixresp.tools.queries.overview import Group, Stream
 from felixresp.tools.queries.queues import affected
+from felixresp.tools.queries.queues.lease_advice import LeaseAdvice
 
 
 def advice_lines(queue: Stream, group: Group, position: Position) -> Iterator[str]:
@@ -25,6 +33,20 @@ def advice_lines(queue: Stream, group: Group, position: Position) -> Iterator[st
     if group.state == "breaker" and entry and entry.last_reason:
         yield f"Job {printable(entry.id)} failed{quoted(entry.last_reason)}."
     yield from advice
+
+
+def lease_lines(
+    terminal: Terminal, advice: LeaseAdvice, group: bytes, now: int
+) -> Iterator[str]:
+    yield ""
+    yield f"{lease_title(advice, now)}:"
+    figures = lease_figures(advice)
+    width = max(len(title) for title, _ in figures)
+    for title, value in figures:
+        yield f"  {title:{width}}  {value}"
+    for sentence in lease_sentences(advice, now):
+        yield from wrapped(sentence, terminal.columns)
+    yield from lease_commands(advice, group)
 
 
 def _advice_by_state(queue: Stream, group: Group) -> Mapping[str, Sequence[str]]:

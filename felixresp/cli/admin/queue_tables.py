@@ -19,7 +19,6 @@ from felixresp.tools.display.diagnosis import (
     group_badge,
     headline,
     stream_badge,
-    timeout_advice,
 )
 from felixresp.tools.display.escaping import printable, wrapped
 from felixresp.tools.display.formatting import age, counted, number, rate, timestamp
@@ -128,7 +127,7 @@ def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator
     name = f"{printable(found.stream.key)} {printable(found.group.name)}".rstrip()
     yield f"{state}  {terminal.paint(name, BOLD)}{terminal.paint(since, GREY)}"
     yield from terminal.paragraph(found.sentence)
-    for text, command in timeout_advice(found.stream, found.group):
+    for text, command in found.remedies:
         yield f"{text}: {command}"
 
 

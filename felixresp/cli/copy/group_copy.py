@@ -29,6 +29,12 @@ _NOT_CLAIMED = (
     "some of its pending entries could not be claimed: if the group is paused, resume"
     " it there, then copy again"
 )
+_IN_MODE_LEASE = (
+    "copied into mode lease, where claims expire and attempts are limited, unlike in"
+    " Redis. For an existing application, start felixresp with --group-mode redis, run"
+    " XGROUP CONFIG SET <key> <group> mode redis on the target, and copy again. Once"
+    " its longest jobs have run, felixresp explain <key> advises settings for leases"
+)
 _MAY_RUN_TWICE = (
     "jobs that are running during the switch are redelivered after the target's"
     " visibility timeout of {} ms. If a job can take longer, run XGROUP CONFIG SET"
@@ -71,8 +77,8 @@ class GroupCopy:
         if both_felixresp and is_paused:  # A paused group refuses XCLAIM.
             self._target.ask("XGROUP", "RESUME", key, name)
         idle_ms = self._copy_pending(key, name, last, restored=restored)
-        if idle_ms >= 0 and self._target.is_felixresp and not both_felixresp:
-            self._check_timeout(key, name, idle_ms)
+        if self._target.is_felixresp and not both_felixresp:
+            self._check_leases(key, name, idle_ms)
         if not restored:
             self._copy_letters(key, name, old)
         if both_felixresp and old.is_paused:
@@ -116,15 +122,17 @@ class GroupCopy:
                 return idle_ms
             start = b"(" + end
 
-    def _check_timeout(self, key: bytes, name: bytes, idle_ms: int) -> None:
+    def _check_leases(self, key: bytes, name: bytes, idle_ms: int) -> None:
         """Claims from Redis never expired, and the new group has learned no timeout.
-        Warn if it has the default, or a timeout that a claim has already outlasted."""
+        Running jobs are at risk with the default, or one that they have outlasted."""
         (reply,) = self._target.ask_all([("XGROUP", "CONFIG", "GET", key, name)])
         settings = pairs(reply) if isinstance(reply, list) else {}  # May be refused.
         if settings.get(b"mode") != b"lease":
             return
+        self._report.warn(key + b" " + name, _IN_MODE_LEASE)
         timeout_ms = int(settings[b"visibility-timeout-ms"])
-        if timeout_ms == _DEFAULT_TIMEOUT_MS or timeout_ms <= idle_ms:
+        is_short = timeout_ms == _DEFAULT_TIMEOUT_MS or timeout_ms <= idle_ms
+        if idle_ms >= 0 and is_short:
             self._report.warn(key + b" " + name, _MAY_RUN_TWICE.format(timeout_ms))
 
     def _acknowledge_stale(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import partial
 
 from felixresp.commands.args import Args, entry_id, loose_id
@@ -13,16 +13,19 @@ from felixresp.commands.error_texts import (
     XGROUP_NO_KEY,
     CommandError,
     bad_subcommand,
-    shown,
 )
-from felixresp.commands.glob import matches
 from felixresp.commands.groups.action_log import log_action
 from felixresp.commands.groups.allowed import ON_GROUP, ON_JOBS, ON_MANY_JOBS, allowed
 from felixresp.commands.groups.held_by import held_by, visible_holds
+from felixresp.commands.groups.xgroup_config import (
+    chosen_settings,
+    config,
+    measured,
+    shown_settings,
+)
 from felixresp.commands.help import help_row
 from felixresp.commands.lookup import existing_group, managed_group, managed_stream
 from felixresp.commands.row import Row, container, one_key
-from felixresp.config import SETTINGS, InvalidSetting, Setting
 from felixresp.engine.errors import WrongMode
 from felixresp.engine.groups import admin
 from felixresp.engine.groups.admin import (
@@ -34,7 +37,6 @@ from felixresp.engine.groups.admin import (
 )
 from felixresp.engine.groups.consumers.handouts import CANCEL, KILL, Attempt
 from felixresp.engine.groups.consumers.members import consumer_named, remove_consumer
-from felixresp.engine.groups.dlq.rule import RULE
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.lookahead import run_due
 from felixresp.engine.groups.lanes.reports import (
@@ -43,8 +45,8 @@ from felixresp.engine.groups.lanes.reports import (
     last_delivered,
     shown_cursor,
 )
-from felixresp.engine.groups.modes import AUTO
 from felixresp.engine.groups.stats.overview import GroupStatus, blocked_since
+from felixresp.engine.groups.timeouts import has_set_timeout
 from felixresp.engine.ids import MIN_ID, EntryID, format_id
 from felixresp.engine.rates import DIGITS
 from felixresp.engine.streams.stream import Stream
@@ -53,14 +55,6 @@ from felixresp.protocol.reply import OK, Map, Reply
 _COMMAND = b"xgroup"
 _CREATE_ARGS_MAX = 8
 _SETID_ARGS_MAX = 7
-
-_PREFIX = "group-"
-_FOR_NEW_GROUPS = ("group-auto-create",)
-_SETTINGS = {
-    name.removeprefix(_PREFIX): setting
-    for name, setting in SETTINGS.items()
-    if name.startswith(_PREFIX) and name not in _FOR_NEW_GROUPS
-}
 
 _BUSY_GROUP = b"BUSYGROUP Consumer Group name already exists"
 _BAD_ENTRIES_READ = b"ERR value for ENTRIESREAD must be positive or -1"
@@ -197,28 +191,6 @@ def _set_paused(ctx: Context, args: Args, *, paused: bool) -> Reply:
     return OK
 
 
-def config(ctx: Context, args: Args) -> Reply:
-    action = args.token()
-    if args.remaining() < 2 or action not in (b"GET", b"SET"):
-        raise CommandError(SYNTAX)
-    group = managed_group(ctx, args.bytes(), args.bytes())
-    if action == b"GET":
-        return Map(tuple(_settings(group, [w.lower() for w in args.rest()])))
-    if not args or args.remaining() % 2:
-        raise CommandError(SYNTAX)
-    values: dict[str, str] = {}
-    while args:
-        arg, value = args.bytes(), args.bytes()
-        name = arg.decode("latin-1").lower().removeprefix(_PREFIX)
-        setting = _SETTINGS.get(name)
-        if setting is None:
-            raise _unknown_group_setting(arg)
-        unsets = name == RULE and value.lower() == AUTO.encode()
-        values[name] = AUTO if unsets else _checked(arg, setting, value)
-    admin.configure(group, values, ctx.now_ms)
-    return OK
-
-
 def describe(ctx: Context, args: Args) -> Reply:
     group = managed_group(ctx, args.bytes(), args.bytes())
     _catch_up(ctx, group)
@@ -248,13 +220,16 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"paused", int(group.paused)),
         (b"visibility-ms", max(group.visibility_ms, group.learned_visibility_ms)),
         (b"visibility-learned", int(_is_learned(group))),
-        (b"settings", Map(tuple(_settings(group, ())))),
+        (b"settings", shown_settings(group)),
         *_status_pairs(ctx, group),
         (b"keys", lanes.keys),
         (b"keys-ready", lanes.ready),
         (b"unseen", lanes.unseen),
         (b"expired", group.activity.expired),
         (b"suspended", len(group.suspended)),
+        (b"visibility-set", int(has_set_timeout(group))),
+        (b"chosen-settings", chosen_settings(group)),
+        (b"measured", measured(ctx, group)),
     ]
     return Map(tuple(pairs))
 
@@ -306,30 +281,6 @@ def _position(stream: Stream, args: Args) -> EntryID:
     if not admin.oldest(stream) <= position <= stream.last_id:
         raise CommandError(_SEEK_OUTSIDE)
     return position
-
-
-def _checked(arg: bytes, setting: Setting, value: bytes) -> str:
-    text = value.decode("utf-8", "surrogateescape")
-    try:
-        return str(setting.parse(text))
-    except InvalidSetting as exc:
-        reason = str(exc).encode("utf-8", "surrogateescape")
-        raise _bad_group_setting(arg, reason) from None
-
-
-def _settings(group: Group, patterns: Sequence[bytes]) -> list[_Pair]:
-    pairs: list[_Pair] = []
-    for name, setting in _SETTINGS.items():
-        encoded = name.encode()
-        if patterns and not any(matches(pattern, encoded) for pattern in patterns):
-            continue
-        value = str(getattr(group.settings, setting.attribute))
-        if name == "mode":
-            value = group.mode.name
-        elif name == "backoff":
-            value = group.backoff
-        pairs.append((encoded, value.encode("utf-8", "surrogateescape")))
-    return pairs
 
 
 def _is_learned(group: Group) -> bool:
@@ -424,26 +375,17 @@ def _attempt(attempt: Attempt) -> list[_Pair]:
     ]
 
 
-def _unknown_group_setting(arg: bytes) -> CommandError:
-    text = b"ERR Unknown group setting '%b': XGROUP CONFIG GET key group shows them all"
-    return CommandError(text % shown(arg))
-
-
-def _bad_group_setting(arg: bytes, reason: bytes) -> CommandError:
-    return CommandError(b"ERR Group setting '%b': %b" % (shown(arg), reason))
-
-
 ROWS: tuple[Row, ...] = (
     Row("XEXPLAIN key group [id]",
         xexplain, -3, "readonly @stream @consume", one_key("RO access"),
         "stream", "0.1.0", "O(log N)",
         "Explains what blocks a group's cursor, or an entry's state and attempts."),
     container("XGROUP", "stream", "5.0.0", "Manages consumer groups."),
-    Row("XGROUP|CONFIG <GET | SET> key group [pattern [pattern ...] | name value"
-        " [name value ...]]",
+    Row("XGROUP|CONFIG <GET | SET | RESET> key group [pattern [pattern ...] |"
+        " name value [name value ...] | name [name ...]]",
         config, -5, "write @stream @manage", one_key("RW update", at=3),
         "stream", "0.1.0", "O(N) where N is the number of settings",
-        "Reads or changes a group's settings."),
+        "Reads, changes or resets a group's settings."),
     Row("XGROUP|CREATE key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
         create, -5, "write denyoom @stream @manage", one_key("RW insert", at=2),
         "stream", "5.0.0", "O(log N)", "Creates a consumer group."),

@@ -58,6 +58,7 @@ def xpoll(ctx: Context, args: Args) -> Answer:
     request = _parse(args)
     group = _group(ctx, key, group_name)
     member = member_of(ctx, group, name)
+    group.activity.last_poll_ms = ctx.now_ms
     member.consumer.is_cancellable = request.cancellable
     if request.reclaim:
         reclaim(group, member, ctx.client.id)

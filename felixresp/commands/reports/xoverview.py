@@ -471,6 +471,9 @@ class _Overview:
         yield b"suspended", status.suspended
         yield b"ran-twice", status.ran_twice
         yield b"advised-timeout", status.advised_timeout_ms
+        yield b"mode", group.mode.name.encode()
+        recovery_ms = status.last_recovery_ms
+        yield b"last-recovery", recovery_ms and ctx.on_the_wall(recovery_ms)
 
 
 ROWS: tuple[Row, ...] = (

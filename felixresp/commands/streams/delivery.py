@@ -10,7 +10,7 @@ from felixresp.commands.args import NO_LIMIT
 from felixresp.commands.context import Answer, Block, Context
 from felixresp.commands.idle_hints import apply_hint
 from felixresp.commands.lookup import member_of
-from felixresp.engine.groups.consumers.learning import learn
+from felixresp.engine.groups.consumers.learning import learn, learn_from_poll
 from felixresp.engine.groups.consumers.progress import note_reply
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
@@ -35,10 +35,14 @@ def hand_out(  # noqa: PLR0913 - the arguments of XREADGROUP >
 ) -> Entries:
     """Deliver owed and new entries, and with CLAIM also sufficiently idle claims."""
     member = member_of(ctx, group, consumer)
+    group.activity.last_poll_ms = ctx.now_ms
     if bytes_max <= 0:
         return _NO_ENTRIES
     if min_idle_ms is not None:
+        group.activity.last_recovery_ms = ctx.now_ms
         learn(group, member, min_idle_ms, ctx.now_ms)
+    elif not member.polls:
+        learn_from_poll(group, member)
     polled = poll(
         group,
         member,

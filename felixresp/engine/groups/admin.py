@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from felixresp.config import SETTINGS
@@ -18,8 +18,14 @@ from felixresp.engine.groups.dlq.rule import RULE
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.reports import held_back_by, shown_entries_read
 from felixresp.engine.groups.lapses import expire
-from felixresp.engine.groups.modes import AUTO, MODES
-from felixresp.engine.groups.timeouts import deadline_of, is_being_renewed
+from felixresp.engine.groups.modes import (
+    AUTO,
+    LEASE,
+    MODES,
+    initial_settings,
+    settings_for,
+)
+from felixresp.engine.groups.timeouts import TIMEOUT, deadline_of, is_being_renewed
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import estimate
 from felixresp.engine.streams.stream import Stream
@@ -65,12 +71,29 @@ def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
             own.pop(name, None)
         else:
             own[name] = str(SETTINGS[f"group-{name}"].parse(text))
+    _change_settings(group, own, settings, now_ms)
+
+
+def reset(group: Group, names: Collection[str], now_ms: int) -> None:
+    """Give these settings, other than the mode, the values of a new group."""
+    own = {name: text for name, text in group.own_settings.items() if name not in names}
+    mode = LEASE.name if group.mode.leases else group.ledger.settings.group_mode
+    own |= {
+        name: text for name, text in initial_settings(mode).items() if name in names
+    }
+    _change_settings(group, own, names, now_ms)
+
+
+def _change_settings(
+    group: Group, own: dict[str, str], names: Collection[str], now_ms: int
+) -> None:
     learned_ms = group.learned_visibility_ms
-    if "learn-visibility" in settings and own["learn-visibility"] == "no":
+    learns = own.get("learn-visibility", group.ledger.settings.group_learn_visibility)
+    if "learn-visibility" in names and learns == "no":
         learned_ms = 0
     update_deadlines(group, group.consumers.values())
     _record(group, own, now_ms, learned_ms, paused=group.paused)
-    if "visibility-timeout-ms" in settings:
+    if TIMEOUT in names:
         forget(group)
     plan_sweep(group, now_ms)
     sweep_soon(group, now_ms)
@@ -100,7 +123,11 @@ def _record(
 ) -> None:
     deadline_ms = 0
     if "mode" in own and MODES[own["mode"]] is not group.mode:
-        deadline_ms = now_ms + group.visibility_ms
+        new = settings_for(group.ledger.settings, own, LEASE)
+        deadline_ms = now_ms + new.group_visibility_timeout_ms
+        for consumer in group.consumers.values():
+            for handout in consumer.handouts:
+                handout.restarted_ms = now_ms
     group.record(Configured(group, own, paused, learned_ms, deadline_ms))
     group.look_ahead()
     group.ready()
@@ -168,9 +195,8 @@ def state(group: Group, id_: EntryID) -> bytes:
 
 def blocked_by(group: Group) -> Sequence[bytes]:
     """The reasons why polls return fewer entries than are available."""
-    settings = group.settings
     reasons = []
-    if group.in_flight >= settings.group_max_in_flight:
+    if group.room_in_flight <= 0:
         reasons.append(b"cap")
     if group.is_acked_ahead:
         reasons.append(b"acked-ahead")

@@ -105,8 +105,7 @@ def apply_claimed(group: Group, change: Claimed) -> HandOut:
     for id_ in ids:
         group.pending.pop(id_).drop_entry()
         group.pending[id_] = handout
-        group.delayed.pop(id_, None)
-        group.suspended.pop(id_, None)
+        group.end_delay(id_)
         if change.how:
             group.reserved.pop(id_, None)
     group.tallies.update(change.tallies)
@@ -266,6 +265,7 @@ def apply_sought(group: Group, change: Sought) -> None:
     for mapping in (group.pending, group.tallies, group.delayed, group.reserved):
         mapping.clear()
     group.suspended.clear()
+    group.delayed_redrives.clear()
     if group.limits is not None:
         group.limits.follow(void)
     group.clear_all_owed()

@@ -46,6 +46,7 @@ from felixresp.engine.groups.lanes.sorted_ids import SortedIDs
 from felixresp.engine.groups.lanes.windows import GroupWindows, Windows
 from felixresp.engine.groups.modes import AUTO, LEASE, MODES, settings_for
 from felixresp.engine.groups.stats.activity import Activity
+from felixresp.engine.groups.stats.measurements import Measurements
 from felixresp.engine.groups.stored.dirty import DirtyRecords
 from felixresp.engine.groups.vanished import Vanished
 from felixresp.engine.ids import MAX_ID, EntryID, delete_each, insert_ids, merge_ids
@@ -89,6 +90,7 @@ class Group:
         "dead_letters",
         "deadlines",
         "delayed",
+        "delayed_redrives",
         "delays",
         "dirty",
         "dlq_sweep",
@@ -157,6 +159,7 @@ class Group:
         self.histories: dict[EntryID, tuple[Attempt, ...]] = {}
         self.owed: set[EntryID] = set()  # Pending entries awaiting redelivery.
         self.delayed: dict[EntryID, int] = {}  # When each entry's backoff ends.
+        self.delayed_redrives: set[EntryID] = set()  # Those of them that were redriven.
         self.suspended: dict[EntryID, int] = {}  # When each wakes at the latest.
         self.dead_letters = DeadLetters()
         self.ahead: set[EntryID] = set()  # Finished entries above the head.
@@ -276,6 +279,13 @@ class Group:
     @property
     def in_flight(self) -> int:
         return len(self.pending) - len(self.owed) - len(self.suspended)
+
+    @property
+    def room_in_flight(self) -> int:
+        """What max-in-flight still allows; below 0 if it was lowered. Redriven entries
+        in backoff do not count, or a large redrive would stop all new jobs."""
+        counted = self.in_flight - len(self.delayed_redrives)
+        return self.settings.group_max_in_flight - counted
 
     @property
     def is_acked_ahead(self) -> bool:
@@ -530,6 +540,10 @@ class Group:
         """Set the group's own settings. The caller handles a change of mode."""
         self.own_settings = own
         self.mode = MODES[own.get("mode", LEASE.name)]
+        if self.mode.leases:
+            self.activity.measurements = None
+        elif self.activity.measurements is None:
+            self.activity.measurements = Measurements(self.ledger.now_ms)
         overrides = with_default_rule(self.name, own, self.ledger.settings)
         self.settings = settings_for(self.ledger.settings, overrides, self.mode)
         if self.limits is None and needs_limits(self.settings):
@@ -599,8 +613,7 @@ class Group:
             self.vanished.owe(new)
         if self.delayed or self.suspended:
             for id_ in new:
-                self.delayed.pop(id_, None)
-                self.suspended.pop(id_, None)
+                self.end_delay(id_)
         if self.reserved:
             self.unreserve(new)
         if new and self.limits is not None:
@@ -609,13 +622,25 @@ class Group:
     def delay(self, id_: EntryID, until_ms: int) -> None:
         """Hold the pending entry back until ``until_ms``: suspended if its last claim
         ended so, otherwise in backoff."""
-        untils = self.suspended if self.ended_suspended(id_) else self.delayed
-        untils[id_] = until_ms
+        if self.ended_suspended(id_):
+            self.suspended[id_] = until_ms
+        else:
+            self.delayed[id_] = until_ms
+            if id_ in self.dead_letters.redriven:
+                self.delayed_redrives.add(id_)
         self._unowe(id_)
         self.reserved.pop(id_, None)
         heappush(self.delays, (until_ms, id_))
         self.prune_delays(1)
         self.arm_at(until_ms)
+
+    def end_delay(self, id_: EntryID) -> None:
+        """End the entry's backoff or suspension, if it has one."""
+        if id_ in self.delayed:
+            del self.delayed[id_]
+            self.delayed_redrives.discard(id_)
+        elif id_ in self.suspended:
+            del self.suspended[id_]
 
     def prune_delays(self, ended: int) -> None:
         """Drop stale items of ``delays`` once they are the majority. A large heap loses
@@ -868,7 +893,7 @@ class Group:
         if self.tallies or self.delayed or self.reserved or self.skips:
             for id_ in ids:
                 self.tallies.pop(id_, None)
-                self.delayed.pop(id_, None)
+                self.end_delay(id_)
                 self.reserved.pop(id_, None)
                 self.skips.pop(id_, None)
         if self.suspended:

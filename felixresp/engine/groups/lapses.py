@@ -46,7 +46,7 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import gone_among
 
 _LAPSES_MAX: Final = 1000
-_DEFAULT_ATTEMPTS: Final = SETTINGS["group-max-attempts"].default
+_DEFAULT_ATTEMPTS: Final = int(SETTINGS["group-max-attempts"].default)
 _DOUBLINGS_MAX = 1024  # The largest exponent of a float.
 
 
@@ -132,12 +132,8 @@ def _take_due(
     return armed, due
 
 
-def backoff_until(
-    group: Group, id_: EntryID, attempts: int, policy: str, now_ms: int
-) -> int:
-    """When the entry may be redelivered; 0 for at once, as always after a redrive."""
-    if policy == "none" or id_ in group.dead_letters.redriven:
-        return 0
+def backoff_until(group: Group, attempts: int, policy: str, now_ms: int) -> int:
+    """When an entry may be redelivered; 0 for at once."""
     delay = delay_ms(policy, attempts, group.ledger.random64)
     return now_ms + delay if delay else 0
 
@@ -193,9 +189,9 @@ def _spare_unstarted(
     group: Group, ended: _Ended, waited: set[EntryID], now_ms: int, how: bytes
 ) -> None:
     """Give their last attempt back to jobs that only waited in a buffer: a deploy
-    passes a batch from worker to worker. A limit that was set stays exact."""
+    passes a batch from worker to worker. A limit below the default stays exact."""
     spared = [id_ for id_ in ended.spent if id_ in waited]
-    if not spared or group.settings.group_max_attempts != _DEFAULT_ATTEMPTS:
+    if not spared or group.settings.group_max_attempts < _DEFAULT_ATTEMPTS:
         return
     ended.spent = [id_ for id_ in ended.spent if id_ not in waited]
     attempts = group.settings.group_max_attempts - 1
@@ -213,7 +209,7 @@ def _end(group: Group, ended: _Ended, now_ms: int, how: bytes) -> None:
     policy = group.settings.group_lapse_backoff
     if ended.as_failure and policy != "none":
         untils = {
-            id_: backoff_until(group, id_, group.tally(id_).attempts, policy, now_ms)
+            id_: backoff_until(group, group.tally(id_).attempts, policy, now_ms)
             for id_ in ended.owed
         }
         group.record(HandedBack(group, untils, {}, now_ms, how, b""))

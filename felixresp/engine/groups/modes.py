@@ -66,6 +66,11 @@ REDIS = Mode(
 MODES: Mapping[str, Mode] = {mode.name: mode for mode in (LEASE, REDIS)}
 
 
+def initial_settings(mode: str) -> dict[str, str]:
+    """A new group's own settings. It keeps its mode when the server's changes."""
+    return {"backoff": AUTO} if mode == LEASE.name else {"mode": mode}
+
+
 def settings_for(server: Settings, own: Mapping[str, str], mode: Mode) -> Settings:
     """Return a group's effective settings. ``own`` has its overrides, named without
     ``group-``; ``backoff auto`` among them means the server's policy.

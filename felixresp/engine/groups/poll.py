@@ -164,7 +164,7 @@ def poll_expired(  # noqa: PLR0913 - the options of XPOLL
     if limits is None or not settings.group_max_age_ms:
         return EMPTY
     expire(group, now_ms)
-    limit = min(count, settings.group_max_in_flight - group.in_flight)
+    limit = min(count, group.room_in_flight)
     if limit <= 0 or is_held_back(group):
         return EMPTY
     plan = LimitedPlan(group, limit, settings.group_max_poll_bytes)
@@ -244,7 +244,7 @@ def has_nothing(group: Group, now_ms: int) -> bool:
 def idle_since(group: Group, *, no_ack: bool) -> int | None:
     """Since when the claim that CLAIM would take next has been idle; None if CLAIM can
     take nothing in the current state."""
-    capped = group.in_flight >= group.settings.group_max_in_flight
+    capped = group.room_in_flight <= 0
     if is_held_back(group) or (capped and not no_ack):
         return None
     id_ = next(longest_idle(group, NEVER), None)
@@ -284,7 +284,7 @@ def _poll_limit(group: Group, count: int) -> int:
 
 def _under_cap(group: Group, limit: int) -> int:
     """Reduce ``limit`` to what max-in-flight still allows."""
-    left = group.settings.group_max_in_flight - group.in_flight
+    left = group.room_in_flight
     if left < limit:
         limit = left
         if left <= 0:
@@ -374,6 +374,8 @@ class _Delivery:
             group.take(new.taken)
         if self.deadline_ms:
             group.arm(handout, self.deadline_ms)
+        elif group.activity.measurements is not None:
+            group.activity.measurements.note_pending(group)
 
 
 def _finish_noack(group: Group, again: Sequence[EntryID], new: New) -> None:

@@ -84,8 +84,7 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
         note_entry(handout, ids[0])
     else:
         ascend = _is_ascending(ids)
-        if not ascend:
-            ids = list(dict.fromkeys(ids))
+        ids = ids if ascend else list(dict.fromkeys(ids))
         done = note_settled(group, ids, ascend=ascend)
     if len(done) != len(ids) and group.mode.leases:
         found, late = _not_pending(group, ids)
@@ -97,20 +96,23 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
     limits = group.limits
     if limits is not None and (limits.unexpired(done) or late):
         limits.close_breaker()
-    if group.activity.tasks is not None:
+    activity = group.activity
+    if activity.tasks is not None:
         note_done(group, done + late)
+    if activity.measurements is not None:
+        activity.measurements.note_acks(group, done)
     if done:
         change = Finished(group, done)
         apply_finished(group, change)
         group.ledger.changes.append(change)
-        group.activity.finished += len(done)
+        activity.finished += len(done)
         if masks is not None:
             group.take(masks)
         if group.starved:
             group.ready()
     if late:
         group.record(Discarded(group, tuple(late)))
-        group.activity.finished += len(late)
+        activity.finished += len(late)
     return done + late if late else done
 
 
@@ -205,7 +207,7 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     record_losses(group, gone, ())
     retried = {id_: t for id_, t in tallies.items() if id_ not in dead}
     untils = {
-        id_: _nacked_until(group, id_, tally.attempts, options, now_ms)
+        id_: _nacked_until(group, tally.attempts, options, now_ms)
         for id_, tally in retried.items()
     }
     if untils:
@@ -341,21 +343,15 @@ def _dead_letter(
     record_losses(group, (), letters, options.mode.lower())
 
 
-def _nacked_until(
-    group: Group, id_: EntryID, attempts: int, options: Nack, now_ms: int
-) -> int:
+def _nacked_until(group: Group, attempts: int, options: Nack, now_ms: int) -> int:
     """When a nacked entry may be redelivered; 0 for at once."""
     if not group.mode.leases:
-        return 0
-    # With unlimited attempts, a redriven entry that fails would be retried nonstop.
-    is_redriven = id_ in group.dead_letters.redriven
-    if is_redriven and group.settings.group_max_attempts and not options.suspend:
         return 0
     if options.delay_ms is not None:
         delay = min(options.delay_ms, group.visibility_max_ms)
         return now_ms + delay if delay else 0
     if options.mode == FAIL:
-        return backoff_until(group, id_, attempts, group.backoff, now_ms)
+        return backoff_until(group, attempts, group.backoff, now_ms)
     return 0
 
 

@@ -2,7 +2,7 @@
 
 1. In mode redis, never. Otherwise at its deadline: one visibility timeout after its
    delivery or heartbeat, or after the time that XPOLL or XEXTEND chose.
-2. The default timeout restarts when the worker settles a job that it got earlier.
+2. A timeout of 30 s or more restarts when the worker settles a job that it got earlier.
 3. While its worker is connected, the claim is renewed: up to the learned timeout, or
    with ``claims-follow connection`` up to ``follow-max-ms``.
 4. Once the worker has disconnected, the claim ends with a grace period at the latest.
@@ -70,21 +70,21 @@ def deadline_after(group: Group, now_ms: int, visibility_ms: int | None = None) 
 
 def deadline_of(group: Group, handout: HandOut, id_: EntryID) -> int:
     """When the claim on one entry ends unless it is renewed; 0 for never."""
-    from_ms = max(handout.timed_from_ms, restart_ms(group, handout, id_))
-    return max(_deadline(group, handout, from_ms), handout.timer_ms)
+    acked_ms = restart_ms(group, handout, id_)
+    return max(_deadline(group, handout, acked_ms), handout.timer_ms)
 
 
 def first_deadline(group: Group, handout: HandOut) -> int:
     """The deadline of a whole hand-out, without the acks that it does not know yet."""
-    return _deadline(group, handout, handout.timed_from_ms)
+    return _deadline(group, handout, 0)
 
 
-def _deadline(group: Group, handout: HandOut, from_ms: int) -> int:
-    """The deadline of a claim whose timeout began at ``from_ms``."""
-    deadline_ms = handout.deadline_ms
+def _deadline(group: Group, handout: HandOut, acked_ms: int) -> int:
+    """Unless it is 0, ``acked_ms`` is when an ack restarted the timeout."""
+    deadline_ms, from_ms = handout.deadline_ms, acked_ms or handout.timed_from_ms
     if not deadline_ms:
         return 0
-    if from_ms > handout.timed_from_ms:
+    if acked_ms:
         deadline_ms = max(deadline_ms, from_ms + group.visibility_ms)
     lost_ms = script_ms(group, handout, from_ms)
     deadline_ms += lost_ms
@@ -112,7 +112,7 @@ def learns(group: Group) -> bool:
 
 
 def acks_restart(group: Group) -> bool:
-    return learns(group) and not has_set_timeout(group)
+    return learns(group) and group.visibility_ms >= _DEFAULT_TIMEOUT_MS
 
 
 def may_have_restarted(group: Group, handout: HandOut) -> bool:
@@ -120,7 +120,7 @@ def may_have_restarted(group: Group, handout: HandOut) -> bool:
     consumer = handout.consumer
     return (
         consumer is not None
-        and consumer.last_ack_ms > handout.timed_from_ms
+        and consumer.last_ack_ms > _acks_known_ms(handout)
         and not (handout.chosen or handout.nonce)
         and acks_restart(group)
     )
@@ -131,7 +131,14 @@ def restart_ms(group: Group, handout: HandOut, id_: EntryID) -> int:
     if not may_have_restarted(group, handout):
         return 0
     at_ms = last_ack_before_ms(handout, id_)
-    return at_ms if at_ms > handout.timed_from_ms else 0
+    return at_ms if at_ms > _acks_known_ms(handout) else 0
+
+
+def _acks_known_ms(handout: HandOut) -> int:
+    """The deadline covers the acks up to here. A grace period is shorter than a
+    timeout, so an ack in its first millisecond still counts."""
+    from_ms = handout.timed_from_ms
+    return from_ms - 1 if handout.deadline_ms <= from_ms + GRACE_MS else from_ms
 
 
 # --- 3. renewal: learning.py learns the timeouts

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator
+from itertools import product
 
 import pytest
 from redis import Redis
@@ -97,3 +98,55 @@ def test_a_group_as_json(client: Redis, call: Calls) -> None:
     assert found["description"]["settings"]["max-attempts"] == "5"
     assert found["position"]["waits_for"]["consumer"] == "w-1"
     assert found["workers"][0]["holds"] == 1
+
+
+def paste(client: Redis, lines: list[str]) -> None:
+    for line in lines:
+        _, found, words = line.partition(" XGROUP CONFIG ")
+        if found:
+            client.execute_command("XGROUP", "CONFIG", *shlex.split(words))
+
+
+@pytest.mark.parametrize("keys", [["new mail"], ["new mail:{0}", "new mail:{1}"]])
+@pytest.mark.parametrize("groups", ["g", "gh"])
+def test_the_advice_for_mode_redis_can_be_pasted(client, call, keys, groups) -> None:
+    ask = client.execute_command
+    for key, group in product(keys, groups):
+        client.xgroup_create(key, group, 0, mkstream=True)
+        ask("XGROUP", "CONFIG", "SET", key, group, "mode", "redis")
+    id_ = client.xadd(keys[0], {"to": "ann"})
+    client.xclaim(keys[0], "g", "a", 0, [id_], retrycount=4, force=True, justid=True)
+    client.xack(keys[0], "g", id_)
+
+    advised = call.json("explain", "new mail", "g")["advised_settings"]
+    rows = call.json("explain", "new mail")["groups"]
+    paste(client, call.lines("explain", "new mail"))
+
+    assert (advised["mode"], advised["max-attempts"]) == ("lease", "8")
+    for row in rows:
+        expected = advised if row["name"] == "g" else {"mode": "redis"}
+        assert row["advised_settings"] == expected
+    for key in keys:
+        after = call.json("explain", key, "g")
+        assert advised.items() <= after["description"]["settings"].items()
+        assert "advised_settings" not in after
+
+
+@pytest.mark.parametrize("tool", [["queues"], ["explain", "mail"]])
+@pytest.mark.parametrize(
+    ("has_loop", "priority", "mode"),
+    [(True, "", b"redis"), (False, "", b"lease"), (True, "p", b"lease")],
+)
+def test_dead_letters_beside_a_recovery_loop_lead_to_mode_redis(
+    client, call, tool, has_loop, priority, mode
+) -> None:
+    ask, [(first, _), *_] = client.execute_command, client.xrange("mail")
+    ask("XGROUP", "CONFIG", "SET", "mail", "senders", "priority-field", priority)
+    if has_loop:
+        client.xautoclaim("mail", "senders", "w-1", 0)
+    assert "mode redis" not in call(*tool).stdout
+    ask("XNACK", "mail", "senders", "FATAL", "IDS", 1, first)
+
+    paste(client, call(*tool).stdout.splitlines())
+
+    assert ask("XGROUP", "CONFIG", "GET", "mail", "senders", "mode") == [b"mode", mode]

@@ -387,17 +387,19 @@ def test_it_warns_of_running_jobs_that_may_be_redelivered(
     configure(*settings.split())
     add(old, "jobs", "1-0")
     copy()
-    assert "warning" not in copy.output  # No job is running.
+    assert ("--group-mode redis" in copy.output) == ("mode redis" not in settings)
+    assert "are running" not in copy.output
     old("XREADGROUP", "GROUP", "workers", "alice", "STREAMS", "jobs", ">")
     old("XCLAIM", "jobs", "workers", "alice", 0, "1-0", "IDLE", idle_ms, "JUSTID")
 
     copy()
 
-    assert (copy.status, "warning: jobs workers: " in copy.output) == (0, is_warned)
+    assert copy.status == 0
+    assert ("warning: jobs workers: jobs that are running" in copy.output) == is_warned
     if is_warned:  # Follow its advice.
         configure("visibility-timeout-ms", 7_200_000)
         now_ms = int(new("TIME")[0]) * 1000
         copy()
-        assert "warning" not in copy.output
+        assert "are running" not in copy.output
         claim = as_dict(new("XEXPLAIN", "jobs", "workers", "1-0"))
         assert claim[b"until"] >= now_ms + 7_000_000

@@ -117,7 +117,7 @@ class Operator:
             if command[:2] == ["felixresp", "--port"]:
                 data = self._directory / "felixresp"
                 data.mkdir(exist_ok=True)
-                server = ServerProcess.start(data, port=int(command[2]))
+                server = ServerProcess.start(data, *command[5:-1], port=int(command[2]))
                 self._started[command[2]] = self._stack.enter_context(server)
                 continue
             with chdir(self._directory):
@@ -187,7 +187,7 @@ def test_the_worker_of_the_page_keeps_a_long_job_through_the_move(tmp_path):
 
         [claim] = map(fields, claims)
         assert claim["attempts"] == 1
-        assert claim["until"] - claim["since"] >= 600_000
+        assert claim["until"] == 0  # It never expires.
         assert r.xpending("jobs", "workers")["pending"] == 0
         assert names["poll"]() == [(waiting, {"file": "next"})]
 

@@ -176,3 +176,50 @@ def test_the_key_of_config_stands_behind_its_verb(pending: Driver, words: str) -
 
     assert answer == "!NOPERM No permissions to access a key"
     assert not pending.changes
+
+
+@pytest.mark.parametrize("mode", ["lease", "redis"])
+def test_reset_gives_the_values_of_a_new_group(pending: Driver, mode: str) -> None:
+    pending.script(f"""
+        CONFIG SET group-mode {mode} group-max-wait-ms 7
+        XGROUP CREATE s new 0
+        XGROUP CONFIG SET s g mode {mode} max-wait-ms 9 backoff none key-field k
+        XGROUP CONFIG SET s g visibility-timeout-ms 30000 dead-letters-full keep
+    """)
+    assert as_dict(pending.show("XGROUP DESCRIBE s g"))["visibility-set"] == 1
+
+    pending.script(f"""
+        XGROUP CONFIG RESET s g {" ".join(name for name in OWN if name != "mode")}
+        CONFIG SET group-max-wait-ms 8
+    """)
+
+    old, new = (as_dict(pending.show(f"XGROUP DESCRIBE s {g}")) for g in ("g", "new"))
+    assert old["settings"] == new["settings"]
+    assert old["visibility-set"] == 0
+    assert old["chosen-settings"] == ["mode", "max-wait-ms"]
+
+
+@pytest.mark.parametrize(
+    ("names", "error"),
+    [
+        ("max-attempts MODE", "SET key group mode redis"),
+        ("max-attempts colour", "Unknown group setting 'colour'"),
+        ("max-attempts auto-create", "Unknown group setting 'auto-create'"),
+        ("", SYNTAX),
+    ],
+)
+def test_a_refused_reset_changes_nothing(pending: Driver, names, error) -> None:
+    pending.script("XGROUP CONFIG SET s g max-attempts 9")
+
+    assert error in pending.show(f"XGROUP CONFIG RESET s g {names}")
+
+    assert pending.show("XGROUP CONFIG GET s g max-attempts") == ["max-attempts", "9"]
+
+
+def test_reset_removes_only_its_settings_also_a_later_releases(pending: Driver) -> None:
+    group = pending.keyspace.stream(0, b"s").groups[b"g"]
+    group.configure({"colour": "red", "max-attempts": "9", "max-wait-ms": "7"})
+
+    pending.script("XGROUP CONFIG RESET s g colour GROUP-MAX-WAIT-MS")
+
+    assert group.own_settings == {"max-attempts": "9"}

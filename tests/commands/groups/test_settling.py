@@ -272,10 +272,8 @@ def test_only_the_newest_long_reason_stays_whole(
     assert [older, newer] == [t.encode().decode("latin-1") for t in (kept, reason)]
 
 
-@pytest.mark.parametrize(("attempts", "state"), [(5, "owed"), (0, "delayed")])
-def test_a_redriven_entry_obeys_a_delay_if_attempts_are_unlimited(
-    pending: Driver, attempts: int, state: str
-) -> None:
+@pytest.mark.parametrize("attempts", [5, 0])
+def test_a_redriven_entry_obeys_a_delay(pending: Driver, attempts: int) -> None:
     pending.script(f"""
         XGROUP CONFIG SET s g max-attempts {attempts}
         XNACK s g FATAL IDS 1 1-1
@@ -284,7 +282,7 @@ def test_a_redriven_entry_obeys_a_delay_if_attempts_are_unlimited(
         XNACK s g FAIL IDS 1 1-1 DELAY 5000
     """)
 
-    assert explained(pending)["state"].replace("redriven", "owed") == state
+    assert explained(pending)["state"] == "delayed"
 
 
 def test_a_large_backoff_keeps_first_lines_and_does_not_stop_polls(

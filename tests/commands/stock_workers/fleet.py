@@ -7,16 +7,17 @@ from __future__ import annotations
 
 import random
 from collections import Counter, deque
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from heapq import heappop, heappush
-from itertools import count
+from itertools import chain, count
 
-from .jobs import TIMEOUT_MS, Jobs
+from .jobs import TIMEOUT_MS, Jobs, numbers
 
 JOBS = 30  # In each stream.
+_HEAD_START = 20
 POLL_MS = 2000
 _LOOP_MS = 20_000  # Of the recovery loop and the janitor.
-_END_MS = 10**7
+_END_MS = 10**8
 
 
 @dataclass(frozen=True)
@@ -31,6 +32,10 @@ class Library:
     settling: str
     has_janitor: bool
     job_max_ms: int
+    # Habits that are healthy on Redis, and that the default settings do not fit.
+    long_job_ms: int = 0  # Of every tenth job.
+    sorts: bool = False  # It runs a batch in an order of its own.
+    acks_late: bool = False  # Only when it has nothing left to run.
 
     @classmethod
     def generate(cls, dice):
@@ -49,22 +54,65 @@ class Library:
             job_max_ms=job_max_ms,
         )
 
+    def with_habits(self, dice):
+        long_job_ms = dice.choice([0, 45_000, 200_000])
+        return replace(
+            self,
+            long_job_ms=long_job_ms,
+            sorts=dice.random() < 0.5,
+            acks_late=dice.random() < 0.5,
+            min_idle_ms=self.min_idle_ms + JOBS // 10 * len(self.keys) * long_job_ms,
+        )
+
 
 class Fleet(Jobs):
     """Three workers of one library, and a producer that has a head start."""
 
-    def __init__(self, seed, mode):
+    def __init__(self, seed, mode, *, habits=False, **traits):
         self.dice = random.Random(seed)
         self.library = Library.generate(self.dice)
-        super().__init__(JOBS * 2 // 3, self.library.keys)
+        if habits:
+            self.library = self.library.with_habits(self.dice)
+        self.library = replace(self.library, **traits)
+        super().__init__(0, self.library.keys)
+        self._seed, self._rounds = seed, 0
         self.deliveries, self.done = Counter(), set()
         self._sleeping, self._order = [], count()
         for key in self.library.keys:
             self.send(f"XGROUP CONFIG SET {key} g mode {mode}")
-            self.start(self._produce(key))
             if self.library.has_janitor:
                 self.start(self._trim(key))
+        self.enqueue()
         self.workers = [Worker(self, name) for name in "abc"]
+
+    def enqueue(self):
+        """Begin a round of the same jobs."""
+        added = range(self._rounds * JOBS + 1, (self._rounds + 1) * JOBS + 1)
+        self._rounds += 1
+        for key in self.library.keys:
+            for number in added[:_HEAD_START]:
+                self.send(f"XADD {key} {number} n {number}")
+            self.start(self._produce(key, added[_HEAD_START:]))
+
+    def dice_of(self, key, number):
+        """The same in every round, whoever gets the job."""
+        return random.Random(f"{self._seed} {key} {number % JOBS}")
+
+    def duration_ms(self, job):
+        key, (number,) = job[0], numbers([job[1:]])
+        if self.library.long_job_ms and not number % 10:
+            return self.library.long_job_ms
+        longest_ms = self.library.job_max_ms
+        return min(
+            self.dice_of(key, number).randint(1, longest_ms * 5 // 4), longest_ms
+        )
+
+    def take_advice(self):
+        """Return the modes that were advised."""
+        advised = {key: self.advice(key).settings for key in self.library.keys}
+        for key, settings in advised.items():
+            self.send(f"XGROUP CONFIG SET {key} g {' '.join(chain(*settings.items()))}")
+        return {settings["mode"] for settings in advised.values()}
 
     def start(self, activity, after_ms=0):
         heappush(self._sleeping, (self.now_ms + after_ms, next(self._order), activity))
@@ -82,11 +130,12 @@ class Fleet(Jobs):
         self.at(ms)
 
     def finish(self):
-        self.run_until(lambda: len(self.done) == JOBS * len(self.library.keys))
+        jobs = self._rounds * JOBS * len(self.library.keys)
+        self.run_until(lambda: len(self.done) == jobs)
 
-    def _produce(self, key):
-        for number in range(JOBS * 2 // 3 + 1, JOBS + 1):
-            yield self.dice.randrange(self.library.job_max_ms)
+    def _produce(self, key, added):
+        for number in added:
+            yield self.dice_of(key, -number).randrange(self.library.job_max_ms)
             self.send(f"XADD {key} {number} n {number}")
 
     def _trim(self, key):
@@ -101,7 +150,7 @@ class Worker:
         self._fleet, self._library, self.name = fleet, fleet.library, name
         size = {"one": 1, "pool": 3}.get(self._library.connections, 0)
         self.pool = [fleet.driver.connect() for _ in range(size)]
-        self._buffer, self._running = deque(), []
+        self._buffer, self._running, self._unacked = deque(), [], []
         self._is_stopped = False
         self.acked = 0
         fleet.start(self._recover())
@@ -109,7 +158,7 @@ class Worker:
 
     @property
     def held(self):
-        return [*self._running, *self._buffer]
+        return [*self._unacked, *self._running, *self._buffer]
 
     def hang(self):
         self._is_stopped = True
@@ -162,6 +211,8 @@ class Worker:
     def _receive(self, key, entries):
         received = [(key, id_) for id_, _ in entries]
         self._fleet.deliveries.update(received)
+        if self._library.sorts:
+            received.sort(key=self._fleet.duration_ms)
         self._buffer += received
         self._begin_jobs()
 
@@ -171,11 +222,18 @@ class Worker:
             self._fleet.start(self._run(job))
 
     def _run(self, job):
-        longest_ms = self._library.job_max_ms
-        yield min(self._fleet.dice.randint(1, longest_ms * 5 // 4), longest_ms)
-        if not self._is_stopped:
+        yield self._fleet.duration_ms(job)
+        if self._is_stopped:
+            return
+        self._running.remove(job)
+        self._unacked.append(job)
+        if not (self._library.acks_late and (self._running or self._buffer)):
+            self._ack()
+        self._begin_jobs()
+
+    def _ack(self):
+        for job in self._unacked:
             self._call(self._library.settling.format(*job))
-            self._fleet.done.add(job)
-            self.acked += 1
-            self._running.remove(job)
-            self._begin_jobs()
+        self._fleet.done.update(self._unacked)
+        self.acked += len(self._unacked)
+        self._unacked.clear()

@@ -2,6 +2,12 @@
 
 from __future__ import annotations
 
+import hiredis
+
+from felixresp.client.reply_maps import read_map
+from felixresp.protocol.encoder import encode
+from felixresp.tools.queries.details import Description
+from felixresp.tools.queries.queues.lease_advice import advise_leases
 from tests.commands.clock import ClockedDriver
 from tests.commands.decode import NIL
 from tests.support.replies import as_dict
@@ -47,6 +53,13 @@ class Jobs(ClockedDriver):
 
     def group(self, key="s"):
         return self.driver.keyspace.stream(0, key.encode()).groups[b"g"]
+
+    def advice(self, key="s"):
+        """What felixresp explain makes of the group."""
+        reader = hiredis.Reader()
+        reader.feed(encode(self.driver.run(f"XGROUP DESCRIBE {key} g"), 2))
+        described = {key.encode(): read_map(Description, reader.gets())}
+        return advise_leases(described, self.driver.wall_ms)
 
     def owed(self, key="s"):
         return [id_ >> 64 for id_ in self.group(key).owed_from()]

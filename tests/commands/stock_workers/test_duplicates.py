@@ -29,14 +29,14 @@ def redelivered(count=1, meanwhile=lambda _: None):
     return jobs
 
 
-def test_the_advised_timeout_covers_the_batch_and_ends_the_finding():
+def test_the_advised_timeout_covers_the_job_and_ends_the_finding():
     jobs = redelivered(100)
     assert verdict(jobs) == TWICE
     advised_ms = overview(jobs)["advised-timeout"]
 
     jobs.send(f"XGROUP CONFIG SET s g visibility-timeout-ms {advised_ms}")
 
-    assert advised_ms > 100 * TIMEOUT_MS
+    assert advised_ms == 600_000  # Acks restart it, so the batch does not count.
     assert verdict(jobs) == ("runs", 0)
 
 

@@ -45,3 +45,57 @@ def test_a_failed_workers_jobs_come_back_in_the_stated_time(number, fault):
         assert job["state"] == "owed" or fleet.deliveries[key, id_] == 2, library
     fleet.finish()
     assert fleet.deliveries == {job: 1 + (job in victim.held) for job in fleet.done}
+
+
+@pytest.mark.parametrize("number", range(rounds(20)))
+def test_a_longer_timeout_never_delivers_a_job_more_often(number):
+    for timeout_ms in TIMEOUT_MS, TIMEOUT_MS + 1, 40_000, 120_000:
+        fleet = Fleet(f"{SEED} {number}", "lease", recovery="")
+        for key in fleet.library.keys:
+            fleet.send(f"XGROUP CONFIG SET {key} g visibility-timeout-ms {timeout_ms}")
+
+        fleet.finish()
+
+        assert set(fleet.deliveries.values()) == {1}, (timeout_ms, fleet.library)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", range(rounds(40)))
+def test_the_advice_repeats_only_the_jobs_of_a_killed_worker(number):
+    fleet = Fleet(f"{SEED} {number}", "redis", habits=True)
+    library = fleet.library
+    fleet.finish()
+    fleet.enqueue()
+    fleet.run_until(lambda: any(worker.held for worker in fleet.workers))
+
+    modes = fleet.take_advice()
+    fleet.finish()
+
+    # A plain XPENDING may be a monitor's, and it has found nothing to claim.
+    has_loop = library.recovery in ("XAUTOCLAIM", "XPENDING IDLE")
+    if library.recovery != "XPENDING IDLE" or library.connections == "one":
+        assert modes == {"redis" if has_loop else "lease"}, library
+    assert set(fleet.deliveries.values()) == {1}, library
+
+    fleet.enqueue()
+    fleet.run_until(lambda: any(worker.held for worker in fleet.workers))
+    victim = max(fleet.workers, key=lambda worker: len(worker.held))
+    victim.kill()
+    fleet.finish()
+
+    repeated = {job for job, count in fleet.deliveries.items() if count > 1}
+    assert repeated >= set(victim.held), library
+    if not library.acks_late:  # Fewer of those run out of jobs later than measured.
+        assert repeated == set(victim.held), library
+
+
+@pytest.mark.parametrize(
+    "habit", [{"long_job_ms": 45_000}, {"sorts": True}, {"acks_late": True}]
+)
+def test_each_habit_repeats_jobs_without_the_advice(habit):
+    plain = {"recovery": "", "batch": 0, "threads": 1, "job_max_ms": 20_000}
+    fleet = Fleet("habits", "lease", **plain, **habit)
+
+    fleet.run_to(300_000)
+
+    assert max(fleet.deliveries.values()) > 1

@@ -93,3 +93,24 @@ def test_symfonys_first_job_has_an_hour_also_if_it_is_an_abandoned_one() -> None
     jobs.send(f"{HISTORY}\n {SEARCH}\n XCLAIM s g a {HOUR_MS} 1 JUSTID\n {HISTORY}")
 
     assert jobs.expire_at(HOUR_MS) == [1]
+
+
+@pytest.mark.parametrize(
+    ("sweeper", "timeout_ms"),
+    [
+        (["XAUTOCLAIM s g a 90000 0", READ], 90_000),
+        ([READ, "XAUTOCLAIM s g a 90000 0"], 90_000),
+        (["XAUTOCLAIM s g a 90000 0", HISTORY], DEFAULT_MS),
+        (["XAUTOCLAIM s g script 90000 0", READ], DEFAULT_MS),
+        (["XREADGROUP GROUP g a CLAIM 90000 STREAMS s >"], DEFAULT_MS),
+    ],
+)
+def test_xautoclaim_counts_for_all_once_its_consumer_polls(sweeper, timeout_ms):
+    jobs = Jobs(0)
+    for line in sweeper:  # As from a pool.
+        jobs.driver.script_as(jobs.driver.connect(), line)
+    jobs.send("XADD s 1 n 1")
+
+    jobs.read("b")
+
+    assert jobs.expire_at(timeout_ms) == [1]

@@ -1,4 +1,4 @@
-"""The default visibility timeout restarts when the worker settles an earlier job."""
+"""A timeout of 30 s or more restarts when the worker settles an earlier job."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ def test_settling_a_job_restarts_the_timeouts_of_later_ones(settling, count):
 @pytest.mark.parametrize(
     ("before", "after", "deadline_ms"),
     [
-        ("XGROUP CONFIG SET s g visibility-timeout-ms 30000", "PING", 30_000),
-        ("CONFIG SET group-visibility-timeout-ms 40000", "PING", 40_000),
+        ("XGROUP CONFIG SET s g visibility-timeout-ms 29999", "PING", 29_999),
+        ("CONFIG SET group-visibility-timeout-ms 25000", "PING", 25_000),
         ("XGROUP CONFIG SET s g learn-visibility no", "PING", 30_000),
         ("XPOLL s g a", "PING", 30_000),
         ("PING", "XEXTEND s g 25000 IDS 1 2 CONSUMER a", 25_000),
     ],
 )
-def test_a_timeout_that_was_set_or_chosen_is_exact(before, after, deadline_ms):
+def test_a_timeout_that_is_short_or_chosen_is_exact(before, after, deadline_ms):
     jobs = Jobs(2)
     jobs.send(f"{before}\n XREADGROUP GROUP g a STREAMS s >\n {after}")
     jobs.at(20_000)
@@ -70,6 +70,19 @@ def test_setting_a_timeout_takes_no_restart_back(command):
     jobs.send(f"XACK s g 1\n {command}visibility-timeout-ms 5")
 
     assert jobs.expire_at(50_000) == [2]
+
+
+@pytest.mark.parametrize("command", ["XGROUP CONFIG SET s g ", "CONFIG SET group-"])
+@pytest.mark.parametrize("timeout_ms", [30_000, 40_000])
+def test_a_timeout_of_30_s_or_more_restarts(command, timeout_ms):
+    jobs = Jobs(2)
+    jobs.send(f"{command}visibility-timeout-ms {timeout_ms}")
+    jobs.read("a")
+    jobs.at(20_000)
+
+    jobs.send("XACK s g 1")
+
+    assert jobs.expire_at(20_000 + timeout_ms) == [2]
 
 
 def test_a_learned_timeout_restarts_too():
@@ -239,14 +252,16 @@ def test_one_slow_job_repeats_only_its_own_batch():
 
 
 @pytest.mark.parametrize(("acks", "dead"), [(2, 1), (0, 50)])
-def test_a_deploy_buries_no_job_that_only_waited(acks, dead):
+@pytest.mark.parametrize("attempts", [5, 6])
+def test_a_deploy_buries_no_job_that_only_waited(acks, dead, attempts):
     jobs = Jobs(50)
-    for name in "abcde":
+    jobs.send(f"CONFIG SET group-max-attempts {attempts}")
+    for name in range(attempts):
         for number in jobs.read(name)[:acks]:
             jobs.advance(1000)
             jobs.send(f"XACK s g {number}")
         jobs.disconnect()
         jobs.advance(TIMEOUT_MS)
 
-    assert len(jobs.read("f")) == 50 - 5 * acks - dead
+    assert len(jobs.read("f")) == 50 - attempts * acks - dead
     assert jobs.show("XDLQ LEN s g") == dead

@@ -43,6 +43,7 @@ def run_to(jobs, end_ms):
 @each_close
 def test_the_claim_ends_with_the_grace(settings, grace_ms, closed_ms):
     jobs = disconnected(settings, closed_ms)
+    assert jobs.deadline(1) == closed_ms + grace_ms
     run_to(jobs, closed_ms + grace_ms - 1)
 
     assert jobs.expire_at(closed_ms + grace_ms) == [1]

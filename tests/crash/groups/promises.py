@@ -205,8 +205,6 @@ class _Group:
                     yield f"{shown(id_)}: the dead letter is lost"
 
     def delays_are_not_early(self) -> Iterator[str]:
-        """A nack of what was redriven before has no delay."""
-        at_once = (Kind.REDRIVEN, Kind.FORCED, Kind.DESTROYED)
         for id_, facts in self.told.by_id.items():
             for nack in [f for f in facts if f.kind is Kind.BACK and f.sure and f.ms]:
                 self.checked["answered delays"] += 1
@@ -217,8 +215,7 @@ class _Group:
                         and fact.kind in _GIVEN
                         and fact.began_ns > nack.ended_ns
                         and fact.ended_ns < until_ns
-                        and not self.told.may_have_been(at_once, id_, 0, fact.ended_ns)
-                        and not self._excused((Kind.SOUGHT,), id_, nack, fact)
+                        and not self._excused(_NEW_ATTEMPTS, id_, nack, fact)
                     ):
                         early_ms = (until_ns - fact.ended_ns) // 1_000_000
                         yield f"{shown(id_)} came {early_ms} ms before its delay ended"

@@ -205,7 +205,8 @@ def test_a_delay_may_end_early_by_what_voids_it() -> None:
     nack, again = fact(Kind.BACK, 10, ms=100), fact(Kind.HANDED, 50)
 
     assert broken(fact(Kind.BACK, 10, ms=100, **LOST), again, at_last()) == []
-    assert broken(fact(Kind.REDRIVEN, 5), nack, again, at_last()) == []
+    assert broken(nack, fact(Kind.REDRIVEN, 20), again, at_last()) == []
+    assert broken(fact(Kind.REDRIVEN, 5), nack, again, at_last()) != []
     assert broken(nack, fact(Kind.FORCED, 20, **LOST), again, at_last()) == []
     assert broken(nack, fact(Kind.SOUGHT, 20, None), again, at_last()) == []
     assert broken(fact(Kind.SOUGHT, 5, None), nack, again, at_last()) != []

@@ -72,6 +72,7 @@ def test_a_failing_job_is_retried_every_ten_minutes_until_it_is_dead(clock, work
 
 
 def test_without_the_loop_retries_are_quick_and_have_a_reason(clock, worker):
+    clock.driver.script(typed(PAGE, "Remove the recovery loop"))
     PAGE.run("Remove the recovery loop", worker, NO_SERVER)
 
     assert list(attempts(clock, worker, 1000)) == [0, 0, 1, 3, 7]

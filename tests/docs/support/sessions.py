@@ -54,6 +54,7 @@ _VARIES = re.compile(
     r"|(?<=-\d:)(?P<nonce>[0-9a-f]{16})"
     r"|(?P<clock>\b\d\d:\d\d:\d\d\b)|(?P<age>\b\d+ (?:s|min)\b)"
     r"|(?<=next due at )(?P<due>[^.]+)"
+    r"|(?<= -p )(?P<port>6379)"
     r"|(?P<rate>  +0\.\d\d?(?=  ))"
     r"|(?P<worker>\S+-[0-9a-f]{8}\b)"
 )
@@ -61,6 +62,7 @@ _ANY = {
     "clock": r"(?:[\d-]{10} )?\d\d:\d\d:\d\d",  # With a date after midnight.
     "age": r"\d+ (?:s|min)",
     "due": r"[^.]+",
+    "port": r"\d+",
     "rate": r"  +0\.\d\d?",
     "worker": r"\S+",
 }

@@ -136,7 +136,8 @@ def test_a_forced_nack_of_a_dead_letter_works_as_a_redrive() -> None:
 
     assert world.nack(1, force=True) == 1
 
-    assert (world.dead, world.owed) == ([], [1])
+    assert (world.dead, world.state(1)) == ([], b"delayed")
+    world.run_to(world.now_ms + 500)
     world.kill()
     assert world.letter(1).redriven == 1
 

@@ -95,7 +95,7 @@ def poll(group: Group, ask: Ask, nonce: int = 0) -> list[int]:
 def _choose(group: Group, ask: Ask) -> tuple[list[int], int, int]:
     """What a poll hands out, and how many of it were reserved, and pending."""
     room = min(ask.count, group.number("max-poll-entries"))
-    left = group.number("max-in-flight") - group.in_flight
+    left = group.room_in_flight
     given: list[int] = []
 
     def read(ids: list[int], room: int, how: bytes) -> int:
@@ -148,7 +148,7 @@ def history(group: Group, ask: Ask, after: int) -> list[tuple[int, bytes | None]
     read: list[tuple[int, bytes | None]] = []
     again: dict[tuple[int, bool], int] = {}  # claims that go on: their new number
     read_bytes = 0
-    room = group.number("max-in-flight") - len(group.having(CLAIMED, DELAYED))
+    room = group.room_in_flight
     room *= not group.holds_back
     for id_ in group.having(CLAIMED, OWED):
         item = group.pending[id_]

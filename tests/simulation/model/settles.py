@@ -103,7 +103,7 @@ def _nack_one(group: Group, id_: int, wish: Nacked, now_ms: int) -> None:
 
 
 def _until(group: Group, id_: int, wish: Nacked, now_ms: int) -> int:
-    if not group.leases or (id_ in group.redriven and group.number("max-attempts")):
+    if not group.leases:
         return 0
     if wish.delay_ms is not None:
         ms = min(wish.delay_ms, group.visibility_max_ms)
@@ -202,6 +202,7 @@ def _become_leased(group: Group, now_ms: int) -> None:
         item.attempts = 1
         if item.state == CLAIMED:
             item.last_until(now_ms + group.visibility_ms)
+            item.leased_ms = now_ms
     low = min([group.cursor, *(id_ - 1 for id_ in group.pending)])
     group.cursor = group.settled_cursor = low
 

@@ -103,6 +103,11 @@ class Group:
     def in_flight(self) -> int:
         return len(self.having(CLAIMED, DELAYED))
 
+    @property
+    def room_in_flight(self) -> int:
+        spared = self.redriven.keys() & self.having(DELAYED)
+        return self.number("max-in-flight") - self.in_flight + len(spared)
+
     def held(self, member: Member) -> list[int]:
         """The member's standing claims."""
         return [i for i in self.having(CLAIMED) if self.pending[i].member == member]
@@ -209,11 +214,10 @@ class Group:
         if wanted_ms is not None:
             given_ms = min(wanted_ms, self.visibility_max_ms)
         item.last_until(now_ms + given_ms if self.leases else 0)
+        item.leased_ms = 0
 
     def delay(self, id_: int, policy: str, now_ms: int) -> int:
         """When an entry that failed may go out again; 0 at once."""
-        if id_ in self.redriven:
-            return 0
         ms = backoff_ms(policy, max(self.pending[id_].attempts, 1))
         return now_ms + ms if ms else 0
 
@@ -245,7 +249,8 @@ class Group:
         if latest_ms <= gone_ms:
             return latest_ms, b"lapse"
         is_exact = item.chosen or self.setting("learn-visibility") == "no"
-        if grace_ms < 0 and (is_exact or item.handed_ms + self.visibility_ms > gone_ms):
+        outlasts = item.timed_from_ms + self.visibility_ms > gone_ms
+        if grace_ms < 0 and (is_exact or outlasts):
             return max(item.deadline_ms, gone_ms), b"lapse"
         return gone_ms, b"disconnect"
 
@@ -282,7 +287,8 @@ class Group:
             return item.began_ms + self.number("follow-max-ms")
         if item.chosen or self.setting("learn-visibility") != "yes":
             return 0
-        return item.handed_ms + max(self.learned_ms, self.waits.get(item.consumer, 0))
+        waits_ms = self.waits.get(item.consumer, 0)
+        return item.timed_from_ms + max(self.learned_ms, waits_ms)
 
     def forgotten(self) -> int:
         """What is left of the learned time once the engine looks."""
@@ -302,7 +308,7 @@ class Group:
         kept = self.durable_claims or not crashed
         self.recovered_tail = 0 if kept else tail
         for item in self.pending.values():
-            item.client = item.reserved_for = 0
+            item.client = item.reserved_for = item.leased_ms = 0
             item.charged = item.chosen = False
             latest_ms = now_ms + self.visibility_max_ms
             item.until_ms = min(item.until_ms, latest_ms)

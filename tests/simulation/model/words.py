@@ -84,6 +84,7 @@ class Pending:
     handout: int = 0  # entries with the same number share a claim
     left_ms: int = -1  # when its member disconnected
     timer_ms: int = 0
+    leased_ms: int = 0  # when the group went into mode lease under this claim
     counts_down: bool = False  # its grace period after a restart
     reserved_for: int = 0
     attempts: int = 0
@@ -122,6 +123,10 @@ class Pending:
             told = self.consumer, began_ms, now_ms, how, reason
             self.story.append(Attempt(*told))
             del self.story[:-16]
+
+    @property
+    def timed_from_ms(self) -> int:
+        return max(self.handed_ms, self.leased_ms)
 
     def last_until(self, deadline_ms: int) -> None:
         self.deadline_ms = self.timer_ms = deadline_ms

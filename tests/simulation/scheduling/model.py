@@ -179,7 +179,7 @@ class Group:
         item = self.pending[id_]
         if id_ not in self.entries or self.is_exhausted(id_):
             self.kill(id_)
-        elif until_ms and not (item.redriven and self.limits.max_attempts):
+        elif until_ms:
             item.state, item.until_ms = DELAYED, until_ms
         else:
             item.state = OWED

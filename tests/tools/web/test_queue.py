@@ -148,3 +148,28 @@ def test_what_was_done_is_told_for_a_while(
     assert "Group paused." in reader.get(done.path).text
     monkeypatch.setattr(responses, "_NOTE_S", -1)
     assert "Group paused." not in reader.send(ask.forms["do"]).text
+
+
+def test_a_group_in_mode_redis_has_its_advice(reader: Reader, redis: Redis) -> None:
+    redis.xgroup_create("resize", "<b>", "0", mkstream=True)
+    redis.execute_command("XGROUP", "CONFIG", "SET", "resize", "<b>", "mode", "redis")
+    id_ = redis.xadd("resize", {"job": "1"})
+    redis.xreadgroup("<b>", "a", {"resize": ">"})
+    assert "Stay in mode redis: nothing was acknowledged" in reader.get(PAGE).text
+
+    redis.xack("resize", "<b>", id_)
+
+    found = reader.get(PAGE).text
+    assert "Jobs acknowledged 1" in found
+    assert "under a day" in found
+    assert "XGROUP CONFIG SET resize '<b>' mode lease durable-claims yes" in found
+    assert "The only group is healthy." in found
+
+
+@pytest.mark.usefixtures("ids")
+@pytest.mark.parametrize("page", ["/", f"{PAGE}&group=thumbs"])
+def test_jobs_that_die_in_a_recovery_loop_name_mode_redis(reader, redis, page) -> None:
+    for _ in range(5):
+        redis.xautoclaim("resize", "thumbs", "a", 0)
+
+    assert "XGROUP CONFIG SET resize thumbs mode redis" in reader.get(page).text

@@ -31,7 +31,15 @@ def learn(group: Group, member: Member, min_idle_ms: int, now_ms: int) -> bool:
         return False
     waits_ms = min(min_idle_ms, group.visibility_max_ms)
     member.consumer.min_idle_ms = waits_ms
-    return is_worker(member, now_ms) and _raise_learned(group, waits_ms)
+    counts_for_group = member.polls or is_worker(member, now_ms)
+    return counts_for_group and _raise_learned(group, waits_ms)
+
+
+def learn_from_poll(group: Group, member: Member) -> None:
+    """A member's first poll shows that its earlier XAUTOCLAIM was a worker's."""
+    member.polls = True
+    if learns(group):
+        _raise_learned(group, member.consumer.min_idle_ms)
 
 
 def learn_hint(group: Group, member: Member, idle_ms: int, now_ms: int) -> None:

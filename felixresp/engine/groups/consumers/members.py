@@ -45,7 +45,6 @@ def member_named(
     """
     consumer = consumer_named(group, name, now_ms)
     member = consumer.members.get(user) or consumer.member(user)
-    group.activity.last_poll_ms = now_ms
     if client_id and client_id not in member.connections:
         _attach(group, member, client_id, now_ms)
     return member

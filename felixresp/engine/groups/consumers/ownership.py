@@ -23,7 +23,7 @@ def room_for_expired(group: Group) -> int:
     priorities or rates, only a poll can tell whose turn it is."""
     if group.limits is not None or is_held_back(group):
         return 0
-    return max(group.settings.group_max_in_flight - group.in_flight, 0)
+    return max(group.room_in_flight, 0)
 
 
 def owner_of(group: Group, id_: EntryID) -> Consumer | None:

@@ -13,7 +13,6 @@ from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
 from felixresp.engine.groups.consumers.progress import (
     UNKNOWN_ORDER,
     is_skipped,
-    last_ack_before_ms,
     share_progress,
 )
 from felixresp.engine.groups.group import Group
@@ -35,9 +34,8 @@ def restart_timeouts(
         return ids
     by_time: dict[int, list[EntryID]] = {}
     for id_ in ids:
-        at_ms = last_ack_before_ms(handout, id_)
-        by_time.setdefault(max(at_ms, handout.timed_from_ms), []).append(id_)
-    unchanged = by_time.pop(handout.timed_from_ms, [])
+        by_time.setdefault(restart_ms(group, handout, id_), []).append(id_)
+    unchanged = by_time.pop(0, [])
     for at_ms, restarted in by_time.items():
         deadline_ms = max(handout.deadline_ms, at_ms + group.visibility_ms)
         for part in extend_to(group, tuple(restarted), handout.handed_ms, deadline_ms):

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.stats.duplicates import Duplicates
+    from felixresp.engine.groups.stats.measurements import Measurements
     from felixresp.engine.task_stats import Task
 
 _LOG_INTERVAL_MS: Final = 60_000
@@ -23,6 +24,8 @@ class Activity:
         "finished",
         "lapsed_connected",
         "last_poll_ms",
+        "last_recovery_ms",
+        "measurements",
         "polls_capped",
         "positioned_ms",
         "skipped",
@@ -37,7 +40,9 @@ class Activity:
         self.polls_capped = 0  # Polls refused at max-in-flight.
         self.lapsed_connected = 0  # Claims that expired with their worker connected.
         self.duplicates: Duplicates | None = None  # None until a claim has expired.
-        self.last_poll_ms = 0  # Empty polls count too.
+        self.last_poll_ms = 0  # Empty polls count too, but no empty XAUTOCLAIM.
+        self.last_recovery_ms = 0  # A command of a worker's own recovery loop.
+        self.measurements: Measurements | None = None  # Only in mode redis.
         # When the group was created, restored or moved: its backlog waits since then.
         self.positioned_ms = 0
         self.at_limit_since_ms = 0  # At max-in-flight or max-acked-ahead-ranges.

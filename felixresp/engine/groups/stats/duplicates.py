@@ -7,16 +7,14 @@ is acknowledged twice.
 
 from __future__ import annotations
 
-from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from felixresp.engine.groups.timeouts import acks_restart
 from felixresp.engine.ids import EntryID
 from felixresp.engine.rates import MINUTE_MS
 
 if TYPE_CHECKING:
-    from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
+    from felixresp.engine.groups.consumers.handouts import HandOut
     from felixresp.engine.groups.group import Group
 
 _EXPIRIES_MAX: Final = 500
@@ -30,7 +28,6 @@ _PREFETCH_MS: Final = 1000  # A worker has filled its buffer by then.
 class _Expiry:
     consumer: bytes
     started_ms: int
-    batch: int  # The jobs that a timeout must cover once it is set.
     is_redelivered: bool
 
 
@@ -54,10 +51,10 @@ class Duplicates:
         is_recent = now_ms < self._last_ms + _SHOWN_MS
         return self._count if is_recent and self.is_current(group) else 0
 
-    def note_expiry(self, id_: EntryID, name: bytes, since_ms: int, batch: int) -> None:
+    def note_expiry(self, id_: EntryID, name: bytes, since_ms: int) -> None:
         expiries = self._expiries
         is_again = expiries.pop(id_, None) is not None
-        expiries[id_] = _Expiry(name, since_ms, batch, is_again)
+        expiries[id_] = _Expiry(name, since_ms, is_again)
         if len(expiries) > _EXPIRIES_MAX:
             del expiries[next(iter(expiries))]
 
@@ -80,22 +77,19 @@ class Duplicates:
         before = self.count(group, now_ms)
         self._count, self._last_ms = before + 1, now_ms
         group.ledger.group_log.count(group, _RAN_TWICE, 1)
-        minutes = 2 * (now_ms - expiry.started_ms) * expiry.batch // MINUTE_MS + 1
+        minutes = 2 * (now_ms - expiry.started_ms) // MINUTE_MS + 1
         at_least_ms = self.advised_ms if before else _ADVISED_MIN_MS
         self.advised_ms = max(minutes * MINUTE_MS, at_least_ms)
 
 
 def watch_expiries(group: Group, expired: dict[HandOut, list[EntryID]]) -> None:
     """Of each expiring claim, watch the first job: its worker has got to that one."""
-    prefetched: Counter[Consumer | None] = Counter()
-    for handout in expired if acks_restart(group) else ():
-        prefetched[handout.consumer] += len(handout.ids)
     for handout, ids in expired.items():
         consumer = handout.consumer
         # Otherwise the group's timeout is not the cause.
         if ids and consumer and not handout.chosen:
-            batch, since_ms = max(prefetched[consumer], 1), handout.timed_from_ms
-            _duplicates_of(group).note_expiry(ids[0], consumer.name, since_ms, batch)
+            since_ms = handout.timed_from_ms
+            _duplicates_of(group).note_expiry(ids[0], consumer.name, since_ms)
 
 
 def note_late_acks(group: Group, ids: list[EntryID]) -> None:

@@ -152,6 +152,12 @@ class GroupStatus:
         duplicates = self.group.activity.duplicates
         return duplicates.advised_ms if duplicates is not None and self.ran_twice else 0
 
+    @property
+    def last_recovery_ms(self) -> int:
+        """0 for a group with keys, priorities or rates: its workers were written for
+        leases, as Celery's are, which send CLAIM only for the delivery counts."""
+        return self.group.activity.last_recovery_ms if self.group.limits is None else 0
+
     def count_workers(self) -> int:
         """Count the connected consumers. A dead worker's consumer stays for a day."""
         return sum([each.is_connected for each in self.group.consumers.values()])
@@ -162,7 +168,7 @@ class GroupStatus:
         if group.paused or self.state == State.FULL:
             return 0
         count = self.owed if self.state == State.STUCK else self.waiting
-        count = min(count, group.settings.group_max_in_flight - group.in_flight)
+        count = min(count, group.room_in_flight)
         if limits is not None:
             count, lanes = min(count, limits.capacity()), limits.lanes
             if lanes is not None:
@@ -311,7 +317,7 @@ def blocked_since(group: Group, reason: bytes) -> int:
 
 
 def is_capped(group: Group) -> bool:
-    return group.in_flight >= group.settings.group_max_in_flight
+    return group.room_in_flight <= 0
 
 
 def is_acked_ahead(group: Group) -> bool:

@@ -106,6 +106,7 @@ def restore_pending(
             untils.update(zip(ids, repeat(record.until_ms)))
         elif record.state == OWED:
             owed += ids
+    group.delayed_redrives = group.delayed.keys() & group.dead_letters.redriven.keys()
     group.owe(owed)
     group.reorder()
     if stored:

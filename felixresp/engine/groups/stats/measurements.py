@@ -1,0 +1,77 @@
+"""What a group in mode redis measures, to tell which settings leases would need.
+
+tools/queries/queues/lease_advice.py turns it into advice.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from felixresp.engine.groups.consumers.handouts import HandOut
+from felixresp.engine.ids import EntryID
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+
+_HANDOUTS_MAX: Final = 50_000  # That one report looks at.
+
+
+class Measurements:
+    """Since the server started, or the group got its mode. Nothing is stored."""
+
+    __slots__ = (
+        "acks", "longest_ack_ms", "most_deliveries", "most_pending", "since_ms",
+    )  # fmt: skip
+
+    def __init__(self, since_ms: int) -> None:
+        self.since_ms = since_ms
+        self.acks = 0
+        self.longest_ack_ms = 0  # From a delivery to its ack.
+        self.most_deliveries = 0  # Of an entry that was acknowledged.
+        self.most_pending = 0
+
+    def note_pending(self, group: Group) -> None:
+        self.most_pending = max(self.most_pending, len(group.pending))
+
+    def note_acks(self, group: Group, ids: list[EntryID]) -> None:
+        """Call while the entries are still pending."""
+        self.note_pending(group)
+        self.acks += len(ids)
+        for id_ in ids:
+            handout = group.pending[id_]
+            if handout.member is not None:
+                took_ms = group.ledger.now_ms - _delivered_ms(handout)
+                self.longest_ack_ms = max(self.longest_ack_ms, took_ms)
+            tally = group.tallies.get(id_) if group.tallies else None
+            deliveries = 1 if tally is None else tally.deliveries
+            self.most_deliveries = max(self.most_deliveries, deliveries)
+
+
+class OldClaims(NamedTuple):
+    """Entries that have been pending for longer than any that was acknowledged."""
+
+    entries: int
+    youngest_ms: int
+    oldest_ms: int
+    is_cut: bool  # There may be more.
+
+
+def old_claims(group: Group, longest_ack_ms: int, now_ms: int) -> OldClaims:
+    entries, youngest_ms, oldest_ms, looks = 0, 0, 0, _HANDOUTS_MAX
+    for consumer in group.consumers.values():
+        for handout in consumer.oldest_handouts(looks):
+            looks -= 1
+            age_ms = now_ms - _delivered_ms(handout)
+            if age_ms > longest_ack_ms:
+                youngest_ms = min(youngest_ms, age_ms) if entries else age_ms
+                oldest_ms = max(oldest_ms, age_ms)
+                entries += handout.live
+        if looks <= 0:
+            break
+    return OldClaims(entries, youngest_ms, oldest_ms, looks <= 0)
+
+
+def _delivered_ms(handout: HandOut) -> int:
+    """A lease must last until the worker reads a job again, so that does not restart
+    the time. A copy from another server has only the idle time."""
+    return min(handout.began_ms, handout.handed_ms)

@@ -1,0 +1,40 @@
+"""The changes of settings that may mend a group's trouble."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from felixresp.tools.display.hints import redis_hint
+from felixresp.tools.queries.overview import Group, Stream, has_recovery_loop
+
+Remedy = tuple[str, str]  # A text, and its command.
+
+
+def remedies(stream: Stream, group: Group, now: int) -> Sequence[Remedy]:
+    return *_mode_redis(stream, group, now), *_longer_claims(stream, group)
+
+
+def _mode_redis(stream: Stream, group: Group, now: int) -> Sequence[Remedy]:
+    """Leases can take the jobs of a worker's own recovery loop, or end its retries."""
+    for key, one in stream.members(group.name).items():
+        is_harmed = one.state in ("unread", "full", "overfull") or one.dead_hour > 0
+        has_loop = has_recovery_loop(one.last_recovery, now)
+        if one.mode == "lease" and is_harmed and has_loop:
+            words = "XGROUP", "CONFIG", "SET", key, group.name, "mode", "redis"
+            text = "Its workers have a recovery loop. If they rely on it, as on Redis"
+            return ((text, redis_hint(*words)),)
+    return ()
+
+
+def _longer_claims(stream: Stream, group: Group) -> Sequence[Remedy]:
+    keys = [key for key, one in stream.members(group.name).items() if one.ran_twice]
+    if not keys:
+        return ()
+    command = redis_hint("XGROUP", "CONFIG", "SET", keys[0], group.name)
+    return (
+        ("If workers stay connected", f"{command} claims-follow connection"),
+        (
+            "Or raise the timeout; a dead worker's jobs wait as long",
+            f"{command} visibility-timeout-ms {group.advised_timeout}",
+        ),
+    )

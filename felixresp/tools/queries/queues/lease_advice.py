@@ -1,0 +1,110 @@
+"""From what a group in mode redis has measured to the settings that leases need."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from felixresp.client.reply_maps import read_map
+from felixresp.client.round_trips import RoundTrips
+from felixresp.config import SETTINGS, InvalidSetting
+from felixresp.tools.queries.details import Description, Measured
+from felixresp.tools.queries.overview import Stream, has_recovery_loop
+from felixresp.tools.queries.queues import ask_each_if_possible
+from felixresp.tools.queries.queues.groups import as_measured
+
+TIMEOUT = "visibility-timeout-ms"
+_ACKED_AHEAD = "max-acked-ahead-ranges"
+_MARGIN = 2
+_ALWAYS = {"mode": "lease", "durable-claims": "yes"}
+_UNLESS_CHOSEN = {"backoff": "auto", "dead-letters-full": "keep"}
+
+
+class Obstacle(Enum):
+    """Why a group should stay in mode redis."""
+
+    RECOVERY_LOOP = auto()
+    NO_ACKS = auto()
+    OUT_OF_RANGE = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseAdvice:
+    """Either an obstacle, or the settings for each stream of the queue."""
+
+    seen: Measured
+    obstacle: Obstacle | None = None
+    out_of_range: Sequence[str] = ()  # The settings of which no value suffices.
+    by_stream: Mapping[bytes, Mapping[str, str]] = field(default_factory=dict)
+
+    @property
+    def settings(self) -> dict[str, str]:
+        """Those of all streams. Partitions differ only in which ones they need."""
+        merged = {"mode": "redis"}
+        for settings in self.by_stream.values():
+            merged.update(settings)
+        return merged
+
+
+def ask_lease_advice(
+    queue: Stream, group: bytes, now: int
+) -> RoundTrips[LeaseAdvice | None]:
+    """None also if the user may not describe the group."""
+    keys = [key for key, one in queue.members(group).items() if one.mode == "redis"]
+    if not keys:
+        return None
+    replies = yield from ask_each_if_possible(
+        keys, lambda key: ("XGROUP", "DESCRIBE", key, group)
+    )
+    described = {key: read_map(Description, reply) for key, reply in replies.items()}
+    return advise_leases(described, now)
+
+
+def advise_leases(
+    described: Mapping[bytes, Description], now: int
+) -> LeaseAdvice | None:
+    """None unless the group is in mode redis in one of these streams."""
+    measured = {key: one.measured for key, one in described.items() if one.measured}
+    if not measured:
+        return None
+    seen = as_measured(list(measured.values()))
+    if has_recovery_loop(seen.last_recovery, now):
+        return LeaseAdvice(seen, Obstacle.RECOVERY_LOOP)
+    if not seen.acks:
+        return LeaseAdvice(seen, Obstacle.NO_ACKS)
+    by_stream = {
+        key: _settings(seen, one.lease_limits, described[key].chosen_settings)
+        for key, one in measured.items()
+    }
+    advice = LeaseAdvice(seen, by_stream=by_stream)
+    settings = advice.settings.items()
+    if refused := [name for name, value in settings if not _is_allowed(name, value)]:
+        return LeaseAdvice(seen, Obstacle.OUT_OF_RANGE, refused)
+    return advice
+
+
+def _settings(
+    seen: Measured, limits: Mapping[str, int], chosen: Sequence[str]
+) -> dict[str, str]:
+    settings = dict(_ALWAYS)
+    settings.update(item for item in _UNLESS_CHOSEN.items() if item[0] not in chosen)
+    needs = {
+        TIMEOUT: seen.longest_ack,
+        "max-attempts": seen.most_deliveries,
+        "max-in-flight": seen.most_pending,
+    }
+    if seen.most_pending >= limits[_ACKED_AHEAD]:  # That limit would stop reads too.
+        needs[_ACKED_AHEAD] = seen.most_pending
+    for name, need in needs.items():
+        if 0 < limits[name] < _MARGIN * need:  # 0 attempts are unlimited.
+            settings[name] = str(_MARGIN * need)
+    return settings
+
+
+def _is_allowed(name: str, value: str) -> bool:
+    try:
+        SETTINGS[f"group-{name}"].parse(value)
+    except InvalidSetting:
+        return False
+    return True
