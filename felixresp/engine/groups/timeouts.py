@@ -7,7 +7,7 @@
    with ``claims-follow connection`` up to ``follow-max-ms``.
 4. Once the worker has disconnected, the claim ends with a grace period at the latest.
    The default grace period spares a timeout that was set or chosen, and the timeout of
-   a worker that works without a connection.
+   a worker that works without a connection. One of 30 s or more yields to rule 2.
 5. The time of a long script does not count. After any other outage, a durable claim
    gets up to 15 s. Other claims end in a crash; those under rule 2 outlast a stop.
 
@@ -235,8 +235,9 @@ def _keeps_timeout(group: Group, handout: HandOut, from_ms: int) -> bool:
     timeout_ms = group.visibility_ms + script_ms(group, handout, from_ms)
     if from_ms + timeout_ms <= _grace_end_ms(group, handout):
         return False  # It ends earlier anyway, or was only renewed.
-    if not is_default:  # A grace period that holds a whole timeout cuts none short.
-        return from_ms > handout.handed_ms and _grace_ms(group) >= group.visibility_ms
+    if not is_default:
+        has_acked_since = from_ms > max(closed_ms, handout.handed_ms)
+        return has_acked_since and _grace_ms(group) >= _DEFAULT_TIMEOUT_MS
     if has_set_timeout(group) or member.consumer.last_ack_ms > closed_ms:
         return True
     return not member.since_ms <= handout.began_ms <= closed_ms - _QUICK_CLOSE_MS
@@ -267,7 +268,7 @@ class Resumed(NamedTuple):
     handed_ms: int
     deadline_ms: int
     chosen: bool = False
-    counts_down: bool = False
+    is_grace: bool = False  # Only a grace period is left of it.
 
 
 def after_downtime(

@@ -35,8 +35,8 @@ def lease_sentences(advice: LeaseAdvice, now: int) -> Iterator[str]:
     seen = advice.seen
     if now < seen.since + DAY_MS and advice.obstacle is None:
         yield (
-            "Caution: that is under a day. Wait until the longest jobs and the largest"
-            " batches have run, or they may run twice."
+            "Caution: measured for under a day. Wait until the longest jobs and the"
+            " largest batches have run, or they may run twice."
         )
     if seen.old_pending and seen.acks:
         yield _old_pending(seen)
@@ -67,7 +67,8 @@ def _old_pending(seen: Measured) -> str:
     return (
         f"{'At least ' if seen.old_pending_cut else ''}{jobs} been pending for"
         f" {' to '.join(dict.fromkeys(ages))}, longer than any that was acknowledged."
-        " In mode lease such jobs may run again."
+        " In mode lease such jobs may run again. Switch before you acknowledge them by"
+        " hand, or their age counts as the time of a job."
     )
 
 

@@ -181,3 +181,25 @@ def test_a_recovery_loop_that_gets_nothing_is_no_poll(line, state):
     jobs.send(line)
 
     assert as_dict(jobs.show("XGROUP DESCRIBE s g"))["state"] == state
+
+
+def test_the_time_of_a_restarted_worker_begins_when_it_reads_its_jobs_again():
+    jobs = in_mode_redis(1)
+    jobs.read("a")
+    jobs.disconnect()
+    jobs.at(900_000)
+    jobs.read("a", after=0)
+    jobs.advance(100)
+
+    jobs.send("XACK s g 1")
+
+    assert jobs.advice().seen.longest_ack == 100
+
+
+def test_a_busy_workers_min_idle_time_counts_from_the_switch_on():
+    jobs = in_mode_redis(1)
+    jobs.send(f"XAUTOCLAIM s g a 600000 0\n {READ}")
+
+    jobs.send("XGROUP CONFIG SET s g mode lease")
+
+    assert jobs.expire_at(600_000) == [1]

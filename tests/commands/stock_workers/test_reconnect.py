@@ -86,3 +86,18 @@ def test_a_read_of_pending_entries_promises_no_renewal(is_restart, heartbeat):
     assert renewed() == [0, 0]
     jobs.send(heartbeat)
     assert renewed() == [1, 0]
+
+
+@pytest.mark.parametrize("timeout_ms", [TIMEOUT_MS, 90_000])
+@pytest.mark.parametrize(("grace_ms", "is_kept"), [(29_999, False), (30_000, True)])
+def test_acks_outlast_a_long_grace_whatever_the_timeout(timeout_ms, grace_ms, is_kept):
+    jobs = Jobs(2)
+    jobs.send(f"XGROUP CONFIG SET s g visibility-timeout-ms {timeout_ms}")
+    jobs.send(f"XGROUP CONFIG SET s g disconnect-grace-ms {grace_ms}")
+    jobs.read("a")
+    jobs.disconnect()
+    jobs.at(20_000)
+
+    jobs.send("XACK s g 1")
+
+    assert jobs.expire_at(20_000 + timeout_ms if is_kept else grace_ms) == [2]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from felixresp.clock import SystemClock
-from felixresp.engine.groups.stored.recovery import store_deadlines
+from felixresp.engine.groups.stored import recovery
 from felixresp.engine.outages import Outages
 from tests.commands.driver import WALL_MS
 from tests.server.running import RunningServer, journal_store
@@ -99,9 +99,25 @@ def test_each_long_script_since_the_delivery_counts_once(restarts):
         keyspace.ledger.outages.scripts.note(began_ms + first, began_ms + last)
 
     if restarts:
-        store_deadlines(keyspace.streams())
+        recovery.store_deadlines(keyspace.streams())
         keyspace.ledger.outages = Outages()
         keyspace.resume(jobs.driver.now_ms, crashed=False)
 
     assert jobs.deadline(1) == TIMEOUT_MS + 4300
     assert jobs.expire_at(TIMEOUT_MS + 4300) == [1]
+
+
+def test_in_a_loop_of_crashes_claims_end_a_few_at_a_time(monkeypatch):
+    monkeypatch.setattr(recovery, "_COUNT_DOWN_MAX", 2)
+    jobs, ended = Jobs(3), []
+    jobs.send("XGROUP CONFIG SET s g durable-claims yes visibility-timeout-ms 10000")
+    for name in "abc":
+        jobs.read(name, "COUNT 1")
+
+    for _ in range(4):
+        jobs.advance(1)
+        jobs.driver.keyspace.resume(jobs.driver.now_ms, crashed=True)
+        jobs.advance(6000)
+        ended.append(len(jobs.owed()))
+
+    assert ended == [0, 2, 2, 3]

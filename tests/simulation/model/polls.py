@@ -284,13 +284,13 @@ def _may_take(group: Group, id_: int, ask: Ask) -> bool:
 
 def learn(group: Group, ask: Ask, min_idle_ms: int) -> None:
     """Who waits so long before it takes work over may work for so long."""
-    if group.setting("learn-visibility") != "yes":
+    if group.leases and group.setting("learn-visibility") != "yes":
         return
     waits_ms = min(min_idle_ms, group.visibility_max_ms)
     group.waits[ask.consumer] = waits_ms
     group.strangers.discard(ask.consumer)
     stays = ask.now_ms >= group.since.get(ask.member, 0) + STAYS_MS
-    if ask.consumer not in group.worked and not stays:
+    if not group.leases or (ask.consumer not in group.worked and not stays):
         return
     longer_ms = waits_ms - max(group.visibility_ms, group.learned_ms)
     if longer_ms > 0 and waits_ms - group.learned_ms >= group.learned_ms // 8:

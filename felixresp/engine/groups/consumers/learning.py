@@ -27,12 +27,12 @@ def takes_hints(group: Group) -> bool:
 def learn(group: Group, member: Member, min_idle_ms: int, now_ms: int) -> bool:
     """Learn from a member's min-idle-time how long its own claims may last, and those
     of the group if it is a worker. Returns True if the group's timeout changed."""
-    if not learns(group):
+    if group.mode.leases and not learns(group):
         return False
     waits_ms = min(min_idle_ms, group.visibility_max_ms)
-    member.consumer.min_idle_ms = waits_ms
+    member.consumer.min_idle_ms = waits_ms  # In mode redis, for a switch to leases.
     counts_for_group = member.polls or is_worker(member, now_ms)
-    return counts_for_group and _raise_learned(group, waits_ms)
+    return learns(group) and counts_for_group and _raise_learned(group, waits_ms)
 
 
 def learn_from_poll(group: Group, member: Member) -> None:

@@ -43,7 +43,7 @@ def with_default_rule(
     name: bytes, own: dict[str, str], server: Settings
 ) -> dict[str, str]:
     """The group's own settings, with the default for a task queue that has neither a
-    rule nor a limit. A deploy takes a limit back by storing the server's."""
+    rule nor a limit. Older workers take a limit back by storing the server's."""
     if RULE in own or server.group_dead_letters_full != BLOCK:
         return own
     limit = str(server.group_max_dead_letters)

@@ -6,7 +6,7 @@ clock may have been set back. So no more of a backoff remains than it had at fir
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from felixresp.engine.changes import Extended, HandedBack, Lapsed, WindowsShifted
 from felixresp.engine.groups.claims import count_down, extend_to, still_claimed
@@ -19,6 +19,10 @@ from felixresp.engine.groups.stored.restoring import log_unknown_settings
 from felixresp.engine.groups.timeouts import Resumed, after_downtime, script_ms
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.stream import Stream
+
+# The entries of a group whose grace period is counted down. That takes a write each
+# second, so in a loop of crashes the others wait for their turn.
+_COUNT_DOWN_MAX = 1000
 
 
 def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
@@ -62,11 +66,16 @@ def _resume_pending(group: Group, now_ms: int, *, crashed: bool) -> None:
     lost = [id_ for h in held if resumed[h] is None for id_ in held[h]]
     if lost:
         group.record(Lapsed(group, tuple(sorted(lost)), now_ms, b"restart"))
+    budget = _COUNT_DOWN_MAX
     for handout, claim in resumed.items():
         if claim is None:
             handout.timer_ms = 0
-        else:
-            _resume_claim(group, handout, tuple(held[handout]), claim)
+            continue
+        for part in _resume_claim(group, handout, tuple(held[handout]), claim):
+            part.chosen = claim.chosen
+            if claim.is_grace and budget > 0:
+                budget -= part.live
+                count_down(group, part, now_ms)
     latest_ms = now_ms + group.visibility_max_ms
     for id_, until_ms in group.all_delays().items():
         history = group.histories.get(id_)
@@ -85,15 +94,14 @@ def _claims(group: Group) -> dict[HandOut, list[EntryID]]:
 
 def _resume_claim(
     group: Group, handout: HandOut, ids: tuple[EntryID, ...], claim: Resumed
-) -> None:
+) -> Sequence[HandOut]:
+    """Store the claim's new times, and return the hand-outs that have a deadline."""
     if group.mode.leases:
-        for part in extend_to(group, ids, claim.handed_ms, claim.deadline_ms):
-            part.chosen = claim.chosen
-            if claim.counts_down:
-                count_down(group, part, claim.handed_ms)
-    elif claim.handed_ms < handout.handed_ms:
+        return extend_to(group, ids, claim.handed_ms, claim.deadline_ms)
+    if claim.handed_ms < handout.handed_ms:
         # The clock was ahead: restart the idle time.
         group.record(Extended(group, ids, claim.handed_ms, 0))
+    return ()
 
 
 def store_deadlines(streams: Iterable[Stream]) -> None:
