@@ -126,6 +126,7 @@ class PollRules(EngineAndModel):
                 bytes_max=bytes_max,
             )
         )
+        self.keyspace.ledger.handed.clear()  # This reply is never lost.
 
         wanted = model_polls.history(self.model.groups[name], ask, after)
         same(Promise.SAME_REPLY, read, wanted)
