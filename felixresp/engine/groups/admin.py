@@ -127,7 +127,7 @@ def _record(
         deadline_ms = now_ms + new.group_visibility_timeout_ms
         for consumer in group.consumers.values():
             for handout in consumer.handouts:
-                handout.restarted_ms = now_ms
+                handout.restarted_ms = now_ms  # However old it is, its timeout is new.
     group.record(Configured(group, own, paused, learned_ms, deadline_ms))
     group.look_ahead()
     group.ready()

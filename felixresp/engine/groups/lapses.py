@@ -92,7 +92,7 @@ def expire(group: Group, now_ms: int) -> None:
         _end(group, ended, now_ms, how)
     for _, _, handout in armed:
         if handout in due and handout not in renewed:
-            handout.timer_ms = 0
+            handout.timer_ms = 0  # A reconnect must not set it again.
     if connected:
         _report_lapses(group, connected, now_ms)
     for handout in due:

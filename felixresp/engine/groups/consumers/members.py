@@ -189,8 +189,7 @@ def _set_disconnected(group: Group, member: Member, at_ms: int) -> None:
     for handout in member.handouts():
         if handout.timer_ms and handout.disconnected_ms != at_ms:
             handout.disconnected_ms, handout.counts_down = at_ms, False
-            if handout.is_disconnected or handout.timer_ms != handout.deadline_ms:
-                follow_deadline(group, handout)
+            follow_deadline(group, handout)
 
 
 def _belongs_to(group: Group, id_: EntryID, user: bytes) -> bool:
