@@ -890,15 +890,18 @@ class Group:
 
     def _forget(self, ids: Sequence[EntryID]) -> None:
         """Drop the per-entry state of finished entries."""
-        if self.tallies or self.delayed or self.reserved or self.skips:
+        if (
+            self.tallies
+            or self.delayed
+            or self.suspended
+            or self.reserved
+            or self.skips
+        ):
             for id_ in ids:
                 self.tallies.pop(id_, None)
                 self.end_delay(id_)
                 self.reserved.pop(id_, None)
                 self.skips.pop(id_, None)
-        if self.suspended:
-            for id_ in ids:
-                self.suspended.pop(id_, None)
         if self.histories:
             listed = self.dead_letters.listed
             for id_ in ids:
