@@ -54,11 +54,15 @@ class Jobs(ClockedDriver):
     def group(self, key="s"):
         return self.driver.keyspace.stream(0, key.encode()).groups[b"g"]
 
+    def parsed(self, kind, line):
+        """The reply as the tools read it."""
+        reader = hiredis.Reader()
+        reader.feed(encode(self.driver.run(line), 2))
+        return read_map(kind, reader.gets())
+
     def advice(self, key="s"):
         """What felixresp explain makes of the group."""
-        reader = hiredis.Reader()
-        reader.feed(encode(self.driver.run(f"XGROUP DESCRIBE {key} g"), 2))
-        described = {key.encode(): read_map(Description, reader.gets())}
+        described = {key.encode(): self.parsed(Description, f"XGROUP DESCRIBE {key} g")}
         return advise_leases(described, self.driver.wall_ms)
 
     def owed(self, key="s"):

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from felixresp.engine.groups.stored.eviction import evict, mark_resident
+from felixresp.tools.display.diagnosis import finding
 from felixresp.tools.display.lease_advice import lease_sentences
-from felixresp.tools.queries.overview import DAY_MS
+from felixresp.tools.queries.overview import DAY_MS, Overview
 from felixresp.tools.queries.queues.lease_advice import Obstacle
 from tests.support.replies import as_dict
 
@@ -203,3 +204,16 @@ def test_a_busy_workers_min_idle_time_counts_from_the_switch_on():
     jobs.send("XGROUP CONFIG SET s g mode lease")
 
     assert jobs.expire_at(600_000) == [1]
+
+
+@pytest.mark.parametrize(("later_ms", "is_named"), [(70_000, True), (DAY_MS, False)])
+def test_an_unread_queue_beside_a_recovery_loop_names_mode_redis(later_ms, is_named):
+    jobs = Jobs(1)
+    jobs.send("XAUTOCLAIM s g a 5 0")
+    jobs.at(later_ms)
+
+    (stream,) = jobs.parsed(Overview, "XOVERVIEW").rows
+    found = finding(stream, stream.groups[0], jobs.driver.wall_ms)
+
+    assert found.badge.label == "No workers"
+    assert ("SET s g mode redis" in str(found.remedies)) == is_named
