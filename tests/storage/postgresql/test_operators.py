@@ -191,11 +191,13 @@ def test_a_long_transaction_elsewhere_does_not_make_commits_dearer(
 ) -> None:
     harness = PostgresHarness(database, small(checkpoint_bytes=2**30))
     harness.open()
+    commits = harness.store._commits
+    # Only the commits' own task may use their link: a heartbeat starts it at any time.
+    commits._verify = lambda: commits.link.execute("select pg_stat_force_next_flush()")
 
     def flush_statistics() -> None:
-        harness.finish()  # The link takes one statement at a time.
-        flush = harness.store._commits.link.execute("select pg_stat_force_next_flush()")
-        harness.loop.run_until_complete(flush)
+        commits.verify()
+        harness.finish()
 
     def pages_of_100_commits() -> int:
         pages = """select heap_blks_hit + heap_blks_read from pg_statio_user_tables
