@@ -12,7 +12,7 @@ from typing import Any, NoReturn, cast
 from pydantic_core import PydanticCustomError, ValidationError
 
 from felixresp.tasks.errors import StepError
-from felixresp.tasks.message import running_job
+from felixresp.tasks.message import find_job
 from felixresp.tasks.steps.failures import snapshots
 from felixresp.tasks.steps.failures.classes import STAND_IN, loaded_classes
 from felixresp.tasks.steps.failures.writing import COLLECTIONS, SCALARS, message_of
@@ -146,7 +146,7 @@ def _stand_in(
     module, name = names[0]
 
     def refuse(attribute: str, kind: type[StepError] = StepError) -> NoReturn:
-        job = running_job.get(None)
+        job = find_job()
         if job and not job._steps.main:  # A hook, such as Sentry's, inspects it.
             raise AttributeError(attribute)
         msg = (
