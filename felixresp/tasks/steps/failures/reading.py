@@ -58,7 +58,8 @@ def _read_exception(data: Mapping[str, Any], step: str) -> Exception:
     No ``__init__`` runs: its arguments are unknown.
     """
     if "invalid" in data:
-        return _validation_error(*data["invalid"])
+        title, errors = data["invalid"]
+        return _validation_error(title, errors, data["message"] or "")
     values, lost = _read_attributes(data, step)
     group = []
     if "group" in data:
@@ -191,7 +192,9 @@ def _stand_in(
     return type(name.rpartition(".")[2], tuple(bases), body)
 
 
-def _validation_error(title: str, errors: list[dict[str, Any]]) -> ValidationError:
+def _validation_error(
+    title: str, errors: list[dict[str, Any]], message: str
+) -> ValidationError:
     """Rebuild pydantic's error, which has no subclasses and no attributes."""
     lines: list[Any] = []
     for error in errors:
@@ -203,4 +206,8 @@ def _validation_error(title: str, errors: list[dict[str, Any]]) -> ValidationErr
                 error["type"], error["msg"], error.get("ctx")
             )
         lines.append(line)
-    return ValidationError.from_exception_data(title, lines)
+    # Only the text tells of ``hide_input_in_errors``. It may quote another error's.
+    hides_input = "input_value=" not in message or any(
+        f"[type={error['type']}]" in message for error in errors
+    )
+    return ValidationError.from_exception_data(title, lines, hide_input=hides_input)
