@@ -40,7 +40,7 @@ def add_filters(parser: ArgumentParser) -> None:
     group.add_argument(
         "--reason-is",
         metavar="TEXT",
-        help="the failure reason is exactly TEXT",
+        help="the failure reason is exactly TEXT; '' matches jobs without a reason",
     )
     group.add_argument(
         "--reason-contains",
@@ -148,7 +148,7 @@ class Search:
 
 
 def refuse_empty_filters(args: Namespace) -> None:
-    job_filters.refuse_empty_filters(args, "reason", "reason_is", "reason_contains")
+    job_filters.refuse_empty_filters(args, "reason", "reason_contains")
 
 
 def search(server: Client, queue: QueueGroup, args: Namespace) -> Search:

@@ -8,11 +8,9 @@ from argparse import Namespace, _ActionsContainer
 from felixresp.client.errors import FatalError
 from felixresp.tools.queries.jobs import Filter
 
-_NO_REASON = "use --no-reason for the jobs that have none"
 _INSTEAD = {
     "task": "use --no-task for the jobs that have none",
-    "pattern": _NO_REASON,
-    "reason_is": _NO_REASON,
+    "pattern": "use --no-reason for the jobs that have none",
 }
 
 
