@@ -21,6 +21,9 @@ class UnstoredResults:
     def __bool__(self) -> bool:
         return bool(self._writes)
 
+    def __contains__(self, step: object) -> bool:
+        return isinstance(step, str) and step in self._writes
+
     def add(self, step: str, write: Callable[[], str]) -> Callable[[], str]:
         """Return a function that writes the record unless ``flush`` has done so."""
         lock = threading.Lock()

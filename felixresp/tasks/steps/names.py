@@ -1,0 +1,62 @@
+"""The names of one run's steps. Each is used once, unless its step has just raised."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Container
+
+from felixresp.tasks.steps.checks import check_name
+from felixresp.tasks.steps.concurrency import (
+    Caller,
+    current_caller,
+    current_step,
+    is_joined,
+)
+
+
+class StepNames:
+    """Not thread-safe."""
+
+    def __init__(self) -> None:
+        self.used: set[str] = set()
+        self._nested: dict[str, list[str]] = defaultdict(list)  # By the outer step.
+        # The steps that may be called again, with their callers, and the reverse.
+        self._callers: dict[str, Caller] = {}
+        self._raised: dict[Caller, str] = {}
+
+    def use(self, name: str) -> None:
+        """Note that the calling code begins a step. Raises StepError."""
+        check_name(name, self.used)
+        self.used.add(name)
+        if outer := current_step.get():
+            self._nested[outer].append(name)
+        if self._raised:
+            self.close(self._raised.get(current_caller(), ""))
+
+    def note_raised(self, name: str) -> None:
+        caller = current_caller()
+        self.close(self._raised.get(caller, ""))  # A step within this one.
+        self._raised[caller] = name
+        self._callers[name] = caller
+
+    def close(self, name: str) -> None:
+        """Note that the task has gone on from this step's failure."""
+        if caller := self._callers.pop(name, None):
+            del self._raised[caller]
+
+    def release(self, name: str, running: Container[str]) -> set[str]:
+        """If the step has just raised, free its name and those of the steps within it.
+        Return them."""
+        caller = self._callers.get(name) if isinstance(name, str) else None
+        # ``to_thread`` and ``asyncio.wait_for`` start another caller for each try.
+        if not (caller and (caller is current_caller() or is_joined(caller))):
+            return set()
+        released = set()
+        unseen = [name]
+        while unseen:
+            if (step := unseen.pop()) not in running:
+                released.add(step)
+                self.close(step)
+                unseen += self._nested.pop(step, ())
+        self.used -= released
+        return released
