@@ -5,13 +5,19 @@ A dead letter outlives its steps, so its reason records that they had a stored f
 
 from __future__ import annotations
 
-from felixresp.client.step_format import is_error
+from felixresp.client.step_format import is_error, joins
 from felixresp.tasks.errors import StepError
 from felixresp.tasks.steps.memory import Memory
 from felixresp.worker.failures import Failure, reason_of
 
 # Stored, so it must not change.
 _MARK = "Job {:.200} has handled the failure of a step."
+_ADVICE = (
+    "A step whose failure is stored is not called again. To retry failed steps, give"
+    ' the task failed_steps="retry", or set FELIXRESP_FAILED_STEPS=retry for workers.'
+    " That is not for a task that undoes something in a step's `except`, and it does"
+    " not forget a failure that is stored already."
+)
 
 
 def mark_dead_letter(
@@ -19,16 +25,24 @@ def mark_dead_letter(
 ) -> None:
     """Add the mark to the failure's reason if the job has a stored failure."""
     mark = _MARK.format(job_id)
-    needs_mark = _has_failures(memory) if memory else last_reason.endswith(mark)
+    if memory:
+        failed = _failed_steps(memory)
+        needs_mark = bool(failed)
+        # The option does not apply to ChildFailed.
+        needs_advice = bool(failed - joins(memory.fields.copy()))
+    else:
+        needs_mark = last_reason.endswith(mark)
+        needs_advice = _ADVICE in last_reason
     if needs_mark:
         trace = failure.reason.decode().removeprefix(failure.summary)
-        failure.reason = reason_of(failure.summary, f"{trace}\n{mark}".lstrip())
+        lines = [trace, _ADVICE, mark] if needs_advice else [trace, mark]
+        failure.reason = reason_of(failure.summary, "\n".join(lines).lstrip())
 
 
 def check_not_expired(memory: Memory, last_reason: str) -> None:
     """Raise StepError if the reason has the mark, but the stored failures are gone."""
     is_marked = last_reason.endswith(_MARK.format(memory.job_id))
-    if is_marked and not (_has_failures(memory) or "restart" in memory.fields):
+    if is_marked and not (_failed_steps(memory) or "restart" in memory.fields):
         msg = (
             "the job's steps have expired, and it may have undone some: to run all"
             " of it again, use `felixresp dead redrive --from-start`"
@@ -36,8 +50,9 @@ def check_not_expired(memory: Memory, last_reason: str) -> None:
         raise StepError(msg)
 
 
-def _has_failures(memory: Memory) -> bool:
-    return any(
-        field.startswith("step:") and is_error(text)
+def _failed_steps(memory: Memory) -> set[str]:
+    return {
+        field.removeprefix("step:")
         for field, text in memory.fields.copy().items()
-    )
+        if field.startswith("step:") and is_error(text)
+    }
