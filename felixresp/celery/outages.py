@@ -7,6 +7,9 @@ link of a chain. Only for workers: a web request should not wait that long.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
+from functools import cached_property
+from inspect import getattr_static
 from typing import Any
 from uuid import uuid4
 
@@ -30,9 +33,18 @@ _BACKEND_DEFAULTS = {
 def wait_out_outages(app: Any) -> None:
     if not app.conf.result_backend_always_retry:  # Else its own limits hold.
         add_defaults(app, _BACKEND_DEFAULTS)
-    send = app.amqp.send_task_message
+    amqp = app.amqp
     retries = app.conf.task_publish_retry
+    if isinstance(getattr_static(amqp, "send_task_message"), cached_property):
+        # Not yet: in Celery 5.6, making the sender adds the default queue to those
+        # that a starting worker consumes.
+        create = amqp._create_task_sender
+        amqp._create_task_sender = lambda: _waiting(create(), retries)
+    else:
+        amqp.send_task_message = _waiting(amqp.send_task_message, retries)
 
+
+def _waiting(send: Callable[..., Any], retries: bool) -> Callable[..., Any]:
     def send_with_retries(producer: Any, *args: Any, **options: Any) -> Any:
         connection = producer.connection
         is_ours = connection.transport.driver_name == "felixresp"
@@ -50,4 +62,4 @@ def wait_out_outages(app: Any) -> None:
             connection.collect()  # Only a new channel tries the other URLs.
             producer.revive(connection)
 
-    app.amqp.send_task_message = send_with_retries
+    return send_with_retries
