@@ -22,6 +22,8 @@ from felixresp.celery.pools import (
 )
 from felixresp.worker.failures import Failure, reason_of
 
+_CONTEXT = "During handling of the above exception", "The above exception was the"
+
 
 @cache
 def request_class(base: Any) -> Any:
@@ -104,7 +106,7 @@ class _Request(request.Request):
         error = exc_info.exception
         if isinstance(error, ExceptionWithTraceback):
             error = error.exc
-        if isinstance(error, Ignore) or (isinstance(error, Reject) and error.requeue):
+        if not _is_failure(error, exc_info.traceback):
             return self._settling(super().on_failure, exc_info, *args, **kwargs)
         cause = error.exc if isinstance(error, Retry) else None
         self._explain(error if cause is None else cause, exc_info.traceback)
@@ -187,3 +189,13 @@ class _Request(request.Request):
             requeue = False
         self._is_requeued = requeue and not self.acknowledged
         return super().reject(requeue=requeue)
+
+
+def _is_failure(error: BaseException, traceback: str | None) -> bool:
+    if isinstance(error, Retry):
+        # An exception's context leaves the pool's process only as text.
+        is_in_handler = any(line in (traceback or "") for line in _CONTEXT)
+        return error.exc is not None or is_in_handler
+    if isinstance(error, Reject):
+        return not error.requeue
+    return not isinstance(error, Ignore)
