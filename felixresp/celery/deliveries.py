@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
+from weakref import ref
 
 from redis import RedisError, ResponseError
 
@@ -34,6 +36,7 @@ class Delivery:
     is_submitted: bool = False  # To the pool.
     is_started: bool = False
     is_settled: bool = False
+    request: ref[Any] | None = None  # Celery's, which refers to this.
 
 
 class Deliveries:
@@ -41,6 +44,7 @@ class Deliveries:
     _timeout_s: float
 
     def __init__(self, heartbeat: Heartbeat) -> None:
+        self.is_paused: Callable[[], bool] = lambda: False  # Then nothing is fetched.
         self._held: dict[tuple[str, str], Delivery] = {}  # By queue and entry ID.
         self._lock = threading.RLock()  # Never held during a request.
         self._heartbeat = heartbeat
@@ -105,6 +109,18 @@ class Deliveries:
     @property
     def any_submitted(self) -> bool:
         return any(one.is_submitted for one in list(self._held.values()))
+
+    def unstarted_requests(self) -> list[Any]:
+        held = [one for one in list(self._held.values()) if not one.is_started]
+        return [request for one in held if one.request and (request := one.request())]
+
+    def withdraw(self, delivery: Delivery) -> bool:
+        """Keep the task from starting. Return False if it is started or settled."""
+        with self._lock:
+            if delivery.is_started or delivery.is_settled:
+                return False
+            delivery.is_settled = True
+            return True
 
     def start(self, delivery: Delivery) -> bool:
         """Mark the task as started, and charge its attempt.

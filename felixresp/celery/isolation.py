@@ -2,20 +2,24 @@
 
 Nobody knows which of the running tasks killed those, and together they would all become
 dead letters. So fewer run together in each attempt, and the last one runs alone.
+Meanwhile the worker pauses: it fetches nothing, and leaves its other tasks to others.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections import defaultdict, deque
+from itertools import filterfalse
 from typing import Any
 
 from celery.worker import state
 
 from felixresp.celery.deliveries import Deliveries, Delivery
 
-# Other tasks wait no longer. Then last attempts only keep apart from one another.
+# After this, last attempts only keep apart from one another.
 _PAUSE_MAX_S = 120
+_SAME_PAUSE_S = 1  # A last attempt that follows another so soon shares its pause.
 _CHECK_S = 0.05
 
 
@@ -30,16 +34,23 @@ class Isolation:
         self._waiting: dict[int | None, deque[Any]] = defaultdict(deque)
         self._running: dict[int, list[Delivery]] = defaultdict(list)
         self._pause_until = 0.0
-        self._check: Any = None  # The timer's entry, while tasks wait.
+        self._last_attempt_at = -math.inf  # When the worker last had one.
+        self._check: Any = None  # The timer's entry.
+        deliveries.is_paused = self._is_paused
 
     def submit(self, request: Any) -> None:
         delivery = getattr(request, "delivery", None)
+        if _is_given_back(request):  # While it waited for Celery's rate limit.
+            state.task_ready(request)
+            return
         limit = delivery.attempt.concurrency_max if delivery else None
         if limit is None and not self._is_paused():
             self._run(request)
             return
         if limit == 1 and not self._has_last_attempts():
-            self._pause_until = time.monotonic() + _PAUSE_MAX_S
+            now = time.monotonic()
+            if now > self._last_attempt_at + _SAME_PAUSE_S:
+                self._pause_until = now + _PAUSE_MAX_S
         self._waiting[limit].append(request)
         if self._check is None:
             self._check = self._timer.call_after(_CHECK_S, self._advance)
@@ -56,7 +67,7 @@ class Isolation:
         return time.monotonic() < self._pause_until and self._has_last_attempts()
 
     def _has_last_attempts(self) -> bool:
-        return bool(self._waiting[1] or self._count_running(1))
+        return bool(self._count_running(1) or self._waiting[1])
 
     def _count_running(self, limit: int) -> int:
         self._running[limit] = [d for d in self._running[limit] if not d.is_settled]
@@ -71,7 +82,10 @@ class Isolation:
         return limit == 1 and not is_busy
 
     def _advance(self) -> None:
+        had_last_attempts = self._has_last_attempts()
         try:
+            if self._is_paused():
+                self._give_back_others()
             for limit, requests in list(self._waiting.items()):
                 while requests and self._may_run(limit):
                     request = requests.popleft()
@@ -80,10 +94,26 @@ class Isolation:
                     self._run(request)
         finally:
             self._check = None
-            if any(self._waiting.values()):
+            if had_last_attempts:
+                self._last_attempt_at = time.monotonic()
+            if had_last_attempts or any(self._waiting.values()):
                 self._check = self._timer.call_after(_CHECK_S, self._advance)
+
+    def _give_back_others(self) -> None:
+        """Give back all tasks that have not started, but for one last attempt."""
+        kept = self._running[1][0] if self._running[1] else self._waiting[1][0].delivery
+        for request in self._deliveries.unstarted_requests():
+            if request.delivery is not kept:
+                request.give_back()
+        for limit, requests in list(self._waiting.items()):
+            self._waiting[limit] = deque(filterfalse(_is_given_back, requests))
 
     def _run(self, request: Any) -> None:
         if delivery := getattr(request, "delivery", None):
             delivery.is_submitted = True
         self._submit(request)
+
+
+def _is_given_back(request: Any) -> bool:
+    delivery: Delivery | None = getattr(request, "delivery", None)
+    return delivery is not None and delivery.is_settled

@@ -6,6 +6,7 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import cache
 from typing import Any
+from weakref import ref
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery.exceptions import Ignore, Reject, Retry, TimeLimitExceeded, WorkerLostError
@@ -44,9 +45,11 @@ class _Request(request.Request):
 
     def __init__(self, message: Any, *args: Any, **kwargs: Any) -> None:
         super().__init__(message, *args, **kwargs)
-        self._deliveries = getattr(message.channel, "deliveries", None)
+        self._deliveries: Any = getattr(message.channel, "deliveries", None)
         if self._deliveries and isinstance(message.delivery_tag, Claim):
             self.delivery = self._deliveries.find(message.delivery_tag)
+        if self.delivery:
+            self.delivery.request = ref(self)
 
     def __init_subclass__(cls) -> None:
         """Wrap a subclass's ``on_success`` and ``execute_using_pool``.
@@ -89,8 +92,17 @@ class _Request(request.Request):
         if is_wanted and self._deliveries.start(self.delivery):
             return True
         state.task_ready(self)
-        self.reject(requeue=True)
+        if self._deliveries.withdraw(self.delivery):
+            self.reject(requeue=True)
         return False
+
+    def give_back(self) -> None:
+        """Return the task to its queue, unless it has started or ended."""
+        if not self.acknowledged and self._deliveries.withdraw(self.delivery):
+            state.task_ready(self)
+            # At once: the next task may block the event loop, or kill the worker.
+            self.on_reject = self.message.reject_log_error
+            self.reject(requeue=True)
 
     def on_dropped(self) -> None:
         """Mark the task as not started, since the pool will report no end of it."""

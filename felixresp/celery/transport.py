@@ -127,6 +127,10 @@ class Channel(redis.Channel):
         ]
         return [here, *(other for other in others if other != here)]
 
+    @property
+    def is_paused(self) -> bool:
+        return self.deliveries is not None and self.deliveries.is_paused()
+
     def ack_claim(self, claim: Claim, failure: str | bytes = "") -> None:
         if self.deliveries:
             self.deliveries.ack(claim, failure)
@@ -255,6 +259,8 @@ class Channel(redis.Channel):
             return
         self.streams.settle()
         self._postponed.retry()
+        if self.is_paused:
+            return
         connection = self.client.connection
         if connection._sock is not self._poll_socket:
             self._poll_socket = connection._sock
@@ -379,7 +385,7 @@ class Transport(redis.Transport):
         out early, and the sooner the younger its tasks are.
         """
         for channel in self.channels:
-            if timeout and not channel.qos.can_consume():
+            if timeout and (channel.is_paused or not channel.qos.can_consume()):
                 age_s = time.monotonic() - channel.delivered_at
                 timeout = min(timeout, 0.002 + age_s / 4)
         return super().drain_events(connection, timeout)

@@ -11,6 +11,7 @@ from pathlib import Path
 from celery import Celery, Task
 from celery.exceptions import Reject
 from celery.worker.control import control_command
+from kombu import Queue
 
 import felixresp.celery
 
@@ -20,6 +21,8 @@ def create(folder, settings):
     if settings.get("configure", True):
         felixresp.celery.configure(app)
     app.conf.update(settings)
+    if names := settings.get("task_queues"):
+        app.conf.task_queues = list(map(Queue, names))
 
     def task(function, **options):
         return app.task(function, name=function.__name__, shared=False, **options)
@@ -70,6 +73,14 @@ def create(folder, settings):
         if not self.request.retries:
             raise self.retry(countdown=3600, exc=OSError("the partner is down"))
 
+    def poll(self):
+        if self.request.retries < 2:
+            raise self.retry(countdown=0)
+        try:
+            return 1 / (self.request.retries - 2)
+        except ZeroDivisionError:
+            raise self.retry(countdown=0) from None
+
     def requeue(name):
         note(name)
         if Path(folder, "starts").read_text().split().count(name) < 7:
@@ -79,6 +90,7 @@ def create(folder, settings):
     task(sum_up)
     task(read, base=type("OwnBase", (Task,), {}))
     task(retry, bind=True)
+    task(poll, bind=True)
     task(requeue)
     return app
 

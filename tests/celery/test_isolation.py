@@ -12,27 +12,45 @@ from felixresp.celery.isolation import Isolation
 
 
 class Worker:
-    """Stands in for Celery's consumer, its timer and the deliveries."""
+    """Stands in for Celery's consumer, its timer, the deliveries and the server."""
 
     def __init__(self):
         self.running, self.due, self.timer = [], [], self
-        self.on_task_request = self.running.append
+        self.queue, self.unstarted = [], []
         self.isolation = Isolation(self, self)
 
     @property
     def any_submitted(self):
         return bool(self.running)
 
+    def unstarted_requests(self):
+        return self.unstarted.copy()
+
+    def on_task_request(self, request):
+        self.unstarted.remove(request)
+        self.running.append(request)
+
     def call_after(self, _seconds, function):
         self.due.append(function)
         return function
 
+    def receive(self, number):
+        def give_back():
+            request.delivery.is_settled = True
+            self.unstarted.remove(request)
+            self.queue.append(number)
+
+        delivery = Delivery(None, None, Attempt(number, 5), 0)
+        request = SimpleNamespace(delivery=delivery, give_back=give_back)
+        self.unstarted.append(request)
+        self.isolation.submit(request)
+
     def rounds(self, attempts):
         """Receive tasks in these attempts, and yield those that run together."""
-        for number in attempts:
-            delivery = Delivery(None, None, Attempt(number, 5), 0)
-            self.isolation.submit(SimpleNamespace(delivery=delivery))
-        while self.running or self.due:
+        self.queue += attempts
+        while self.queue or self.unstarted:
+            for _ in range(0 if self.is_paused() else len(self.queue)):
+                self.receive(self.queue.pop(0))
             if self.due:
                 self.due.pop()()
             assert self.running
@@ -48,8 +66,25 @@ def test_fewer_run_together_in_each_attempt(attempt, together):
     assert list(rounds) == [[attempt] * together] * (200 // together)
 
 
-def test_a_last_attempt_waits_for_running_tasks_and_holds_back_later_ones():
-    assert list(Worker().rounds([1, 5, 1, 4, 5])) == [[1], [5], [5], [1, 4]]
+def test_a_last_attempt_waits_for_running_tasks_and_gives_back_later_ones():
+    worker = Worker()
+    rounds = worker.rounds([1, 5, 1, 4, 5])
+
+    assert (next(rounds), worker.queue) == ([1], [1, 4, 5])
+    assert list(rounds) == [[5], [1], [5], [4]]
+
+
+def test_last_attempts_in_a_row_share_one_pause(monkeypatch):
+    clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
+    monkeypatch.setattr("felixresp.celery.isolation.time", clock)
+    worker, rounds = Worker(), []
+
+    for together in worker.rounds([5, 5, 5, 1]):
+        rounds.append(together)
+        clock.now += 70
+        worker.due.pop()()
+
+    assert rounds == [[5], [5], [1, 5]]
 
 
 def test_other_tasks_do_not_wait_for_ever(monkeypatch):

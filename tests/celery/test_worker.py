@@ -133,6 +133,51 @@ def test_a_task_that_kills_its_worker_is_the_only_dead_letter(shop, server):
     assert shop.starts()[3:] == ["beside", "prefetched", "errback"]
 
 
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_a_worker_holds_no_other_task_in_its_pause(shop, pool):
+    def unclaimed():
+        pending = shop.client.xpending_range("celery", "workers", "-", "+", 10)
+        return [entry for entry in pending if not entry["times_delivered"]]
+
+    names = ["running", "before", "last", "after"]
+    for name in names:
+        shop.send("hold", name)
+    ids = [id_ for id_, _ in shop.client.xrange("celery")]
+    shop.client.xreadgroup("workers", "killed", {"celery": ">"})
+    for id_, attempts in zip(ids, (0, 0, 4, 0), strict=True):
+        nack = "XNACK celery workers SILENT IDS 1", id_, "RETRYCOUNT", attempts
+        shop.client.execute_command(*nack)
+    shop.worker(*ALONE, f"--pool={pool}")
+    until(lambda: shop.starts("running") and shop.group()["claimed"] == 2)
+    shop.send("note", "new")
+    shop.release("running")
+    until(lambda: shop.starts("last") and shop.group()["claimed"] == 1)
+
+    assert [entry["message_id"] for entry in unclaimed()] == ids[1::2]
+    assert shop.group()["lag"] == 1
+    for name in names:
+        shop.release(name)
+    shop.until_idle()
+    assert shop.starts() == ["running", "last", "before", "after", "new"]
+
+
+def test_a_worker_consumes_only_its_task_queues(shop):
+    shop.app.send_task("of another application")
+    shop.send("retry", "own", queue="own")
+
+    shop.worker(*ALONE, task_queues=["own"])
+
+    shop.until_idle("own")
+    assert (shop.starts(), shop.group()["lag"]) == (["own"], 1)
+
+
+def statistics_of(task, server):
+    with redis.Redis(HOST, server.port, protocol=2) as client:
+        rows = read_tasks(client.execute_command("XTASKS")).rows
+    (row,) = (row for row in rows if row.task == task)
+    return row
+
+
 class TestOneWorker:
     @pytest.fixture(scope="class")
     @staticmethod
@@ -198,9 +243,7 @@ class TestOneWorker:
         shop.until_idle()
         inspect = shop.app.control.inspect(["one@here"], timeout=WAIT_S)
         assert inspect.scheduled() == {"one@here": []}
-        with redis.Redis(HOST, server.port, protocol=2) as client:
-            rows = read_tasks(client.execute_command("XTASKS")).rows
-        (row,) = (row for row in rows if row.task == b"retry")
+        row = statistics_of(b"retry", server)
         assert (row.done, row.failed, row.dead) == (0, 1, 0)
         assert row.reason == b"OSError: the partner is down"
 
@@ -208,6 +251,13 @@ class TestOneWorker:
 
         result.get(WAIT_S)
         assert shop.starts("retry") == 2
+
+    def test_a_retry_without_an_exception_is_no_failure(self, shop, server):
+        shop.send("poll").get(WAIT_S)
+        shop.until_idle()
+
+        row = statistics_of(b"poll", server)
+        assert (row.done, row.failed) == (3, 1)
 
     def test_chains_groups_and_chords(self, shop):
         add, sum_up = shop.app.tasks["add"], shop.app.tasks["sum_up"]
