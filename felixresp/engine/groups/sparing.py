@@ -169,7 +169,8 @@ class SparingTrim:
         if count := self._at_once(partial(count_spared, stream)):
             stream.ledger.notices.append(
                 f"XTRIM has spared {count} dead letters in stream"
-                f" {repr(stream.key)[1:]}; XDLQ REDRIVE or XDLQ DISCARD them"
+                f" {repr(stream.key)[1:]}; XDLQ REDRIVE or XDLQ DISCARD them, or"
+                " let trims remove them with XCFGSET and RETENTION LIMITS"
             )
 
 

@@ -95,6 +95,7 @@ def test_the_log_tells_of_newly_spared_letters_once_a_minute(driver):
     assert [line.split(";")[0] for line in notices] == [
         f"XTRIM has spared {count} dead letters in stream 's'" for count in (1, 2)
     ]
+    assert "RETENTION LIMITS" in notices[0]
 
 
 def test_nodes_behind_a_letter_are_dropped_unread_and_together(driver):

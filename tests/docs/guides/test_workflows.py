@@ -7,21 +7,27 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from contextlib import closing
+from contextlib import chdir, closing
 from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import groupby
 from unittest.mock import AsyncMock, Mock, call
 
 import pytest
 
 from felixresp.client.step_format import steps_key
-from felixresp.tasks import JobFailed, current_job
+from felixresp.tasks import JobFailed, Retry, current_job
 from felixresp.tasks.testing import InlineWorker
+from tests.docs.guides import saga_fates
 from tests.docs.support.commands import lines, parse
 from tests.docs.support.pages import Page
-from tests.support.waiting import until
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.integrations.django_project import tasks as django_tasks
+from tests.tasks.steps.shop import Declined
+from tests.tasks.worker.conftest import Command
 
 PAGE = Page("guides/workflows.md")
+REFERENCE = Page("reference/jobs/workflows.md")
 STEP = "Run a function and keep its result"
 CALL = "Run another task and wait for it"
 GATHER = "Run many tasks in parallel"
@@ -65,7 +71,7 @@ def orders(read, new_module, printed):
     orders = new_module("orders")
     read(orders, "Undo: a saga")
     with closing(orders.app):
-        shipped = ["reserved 17", "charged visa", "shipped 17"]
+        shipped = ["reserved 17", "charged 17", "shipped 17"]
         assert printed() == [*shipped, "reserved 18", "released 18"]
         yield orders
 
@@ -167,8 +173,8 @@ def test_a_refunded_order_is_never_shipped(orders, printed, shell):
     orders.release = Mock(side_effect=[OSError, None])
     job = orders.place_order.enqueue(19, "visa")
     work(orders)
-    assert job.result(0) == "refunded"
-    assert printed() == ["reserved 19", "charged visa", "refunded payment-1"]
+    assert job.result(0) == "undone"
+    assert printed() == ["reserved 19", "charged 19", "cancelled 19", "refunded 19"]
 
     shell.run("felixresp dead redrive shipping --all")
 
@@ -177,12 +183,38 @@ def test_a_refunded_order_is_never_shipped(orders, printed, shell):
 
 
 @pytest.mark.slow
-def test_an_error_that_is_not_caught_undoes_nothing(orders, printed):
-    orders.charge = Mock(side_effect=ConnectionError)
-    orders.place_order.enqueue(19, "visa")
+def test_the_saga_ends_shipped_or_wholly_undone(orders, server, shell, tmp_path):
+    (tmp_path / "orders.py").write_text(PAGE.source(server.url, "Undo: a saga"))
+    fates = saga_fates.FATES
+    jobs = [orders.place_order.enqueue(order, "visa") for order in range(len(fates))]
+    words = f"{saga_fates.__name__}:app", "--concurrency", "1"
+    worker = Command(tmp_path, server.url, words, fork=True)
+    try:
+        results = [job.result(WAIT_S) for job in jobs[:-1]]
+        with pytest.raises(JobFailed, match="ConnectionError"):
+            jobs[-1].result(WAIT_S)
+    finally:
+        worker.stop()
+    for queue in "payments", "shipping", "orders":
+        shell.run(f"felixresp dead redrive {queue} --all")
+    for service in saga_fates.SERVICES:
+        setattr(orders, service, partial(saga_fates.serve, service))
+    with chdir(tmp_path):
+        assert [attempt.id for attempt in work(orders)] == [jobs[-1].id]
+    results.append(orders.place_order.get_result(jobs[-1].id).result(0))
 
-    assert [attempt.outcome for attempt in work(orders)[-2:]] == ["retry", "dead"]
-    assert printed() == ["reserved 19"]
+    assert results == [result for result, _ in fates.values()]
+    for order, (fate, (result, faults)) in enumerate(fates.items()):
+        calls = (tmp_path / f"order-{order}").read_text().replace("query", "").split()
+        expected = ["reserve", "charge_card"]
+        if result == "shipped" or "book_courier" in faults:
+            expected += ["book_courier"]
+        if result == "undone":
+            expected += ["cancel_if_booked", "refund_if_charged"]
+        if result != "shipped":
+            expected += ["release"]
+        assert [service for service, _ in groupby(calls)] == expected, fate
+    assert "has not reached" not in worker.log
 
 
 @pytest.mark.parametrize(("line", "resized"), [(0, 1), (1, 1), (2, 2)])
@@ -202,15 +234,25 @@ def test_a_redrive_resumes_an_album(flows, read, shell, line, resized):
     assert job.result(0) == ["small/a.jpg", "small/b.png"]
 
 
-def test_a_renewal_is_tried_daily_and_reported_once(orders, read, printed):
-    read(orders, "Report, and try again")
-    orders.charge = Mock(side_effect=[orders.Declined] * 6 + ["payment-1"])
-    orders.renew.enqueue("visa")
+def test_a_renewal_is_tried_daily_and_reported_once(flows, server, printed):
+    REFERENCE.run("Retry in a handler", vars(flows), server.url)
+    flows.Declined, flows.Retry = Declined, Retry
+    flows.charge = Mock(side_effect=[Declined] * 6 + ["payment-1"])
+    flows.renew.enqueue("visa")
 
-    last = work(orders)[-1]
+    last = work(flows)[-1]
 
     assert (last.outcome, last.attempt, last.after_s) == ("done", 7, 6 * DAY_S)
     assert printed() == ["Please update your card"]
+
+
+def test_a_retry_sends_the_missing_invoice(flows, server):
+    REFERENCE.run("Retry failed steps", vars(flows), server.url)
+    flows.send_invoice = Mock(side_effect=[ConnectionError, None, None])
+    flows.invoices.enqueue(["ann", "bob"])
+
+    assert [attempt.outcome for attempt in work(flows)] == ["retry", "done"]
+    assert flows.send_invoice.mock_calls == [call("ann"), call("bob"), call("ann")]
 
 
 def test_progress_can_be_read_by_id(flows, read):
