@@ -73,14 +73,6 @@ def create(folder, settings):
         if not self.request.retries:
             raise self.retry(countdown=3600, exc=OSError("the partner is down"))
 
-    def poll(self):
-        if self.request.retries < 2:
-            raise self.retry(countdown=0)
-        try:
-            return 1 / (self.request.retries - 2)
-        except ZeroDivisionError:
-            raise self.retry(countdown=0) from None
-
     def requeue(name):
         note(name)
         if Path(folder, "starts").read_text().split().count(name) < 7:
@@ -98,6 +90,15 @@ def create(folder, settings):
 @control_command()
 def hang(_state):
     time.sleep(3600)
+
+
+def poll(self):
+    if self.request.retries < 2:
+        raise self.retry(countdown=0)
+    try:
+        return 1 / (self.request.retries - 2)
+    except ZeroDivisionError:
+        raise self.retry(countdown=0) from None
 
 
 def sum_up(numbers):

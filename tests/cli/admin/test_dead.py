@@ -119,6 +119,16 @@ def test_filters(
     assert sorted(names[json.loads(line)["id"]] for line in lines) == found
 
 
+@pytest.mark.parametrize("action", ["redrive", "discard"])
+def test_an_empty_exact_reason_selects_the_letters_without_one(queue, call, action):
+    queue.kill("")
+    explained = queue.kill("timeout")
+
+    call.lines("dead", action, "mail", "--reason-is", "", "--yes")
+
+    assert queue.dead() == [explained]
+
+
 def test_a_group_must_be_named_if_there_are_several(queue: Queue, call: Calls) -> None:
     queue.client.xgroup_create("mail", "archive\x1b", 0)
 

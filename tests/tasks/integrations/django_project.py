@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from importlib import import_module
 
@@ -84,6 +85,20 @@ async def approve():
 @tasks.task
 async def hang():
     await asyncio.sleep(30)
+
+
+@tasks.task
+def job_id():
+    return current_job().id
+
+
+@tasks.task
+async def count_ids():
+    """Count the IDs of direct calls: in this job, and also in a pool."""
+    ids = {current_job().id, job_id.call(), await job_id.acall()}
+    calls = [job_id.call, lambda: asyncio.run(job_id.acall())]
+    with ThreadPoolExecutor(1) as pool:
+        return len(ids), len(ids | {pool.submit(call).result() for call in calls})
 
 
 def no_task():

@@ -35,6 +35,7 @@ from .django_project import (
     add,
     approve,
     count,
+    count_ids,
     flaky,
     greet,
     greet_all,
@@ -527,3 +528,20 @@ def test_a_direct_call_gathers_without_a_server(app):
         "hello ann",
         "default",
     ]
+
+
+def test_a_task_that_is_called_in_a_pool_has_its_own_id(worker):
+    result = count_ids.enqueue()
+
+    worker.run_until_empty()
+
+    assert count_ids.get_result(result.id).return_value == [1, 3]
+
+
+def test_failed_steps_is_an_option_of_the_backend():
+    backend = type(add.get_backend())
+    app = backend("other", {"OPTIONS": {"FAILED_STEPS": "retry"}}).app
+
+    assert app.find_task(add.module_path).failed_steps == "retry"
+    with pytest.raises(ImproperlyConfigured, match="FAILED_STEPS is 'yes'"):
+        backend("other", {"OPTIONS": {"FAILED_STEPS": "yes"}})

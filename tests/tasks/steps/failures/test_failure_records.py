@@ -140,3 +140,13 @@ def test_an_unknown_class_is_caught_by_its_bases():
 
     assert (type(again).__name__, type(again).__bases__) == ("Gone", (ValueError,))
     assert again.detail == 1
+
+
+@pytest.mark.parametrize("hides", [True, False])
+def test_a_validation_error_hides_its_input_if_the_first_did(hides):
+    with pytest.raises(ValidationError) as raised:
+        TypeAdapter(int, config={"hide_input_in_errors": hides}).validate_python("pass")
+
+    again = replayed(raised.value)
+
+    assert (str(again), again.errors()) == (str(raised.value), raised.value.errors())

@@ -19,7 +19,7 @@ from yarl import URL as YARL
 from felixresp.tasks import StepError, current_job
 from felixresp.tasks.steps.failures.reading import exception_of
 from felixresp.tasks.steps.failures.writing import failure_record
-from tests.tasks.steps.test_failure_records import Refused, replayed
+from tests.tasks.steps.failures.test_failure_records import Refused, replayed
 
 URL = "https://bank.example/pay"
 BODY = b'{"code": "expired"}'

@@ -1,0 +1,60 @@
+"""Workflows that were written for 0.4.0, under both values of ``failed_steps``."""
+
+import sys
+from contextlib import closing
+
+import pytest
+
+from felixresp.tasks import JobFailed
+from felixresp.tasks.testing import InlineWorker
+from tests.released import flows
+from tests.support.server_process import ServerProcess
+
+DONE, RETRIED = ["done"], ["retry", "done"]
+DEAD, EXHAUSTED = ["dead"], ["retry", "retry", "retry", "dead"]
+OUTCOMES = {  # With "final", and with "retry".
+    "control": (RETRIED, RETRIED),
+    "alert_and_raise": (DEAD, RETRIED),
+    "rest_then_raise": (EXHAUSTED, RETRIED),
+    "rest_then_retry": (EXHAUSTED, RETRIED),
+    "rest_then_first": (DEAD, RETRIED),
+    "rest_then_retry_from": (RETRIED, RETRIED),
+    "fallback": (EXHAUSTED, RETRIED),
+    "three_quick_tries": (RETRIED, RETRIED),
+    "finally_plain": (RETRIED, RETRIED),
+    "finally_if": (DEAD, RETRIED),
+    "finally_reassigned": (DEAD, RETRIED),
+    "finally_or": (DEAD, RETRIED),
+    # Python 3.14 inlines tuple() of a generator, and 3.12 a comprehension.
+    "finally_any": (DEAD if sys.version_info >= (3, 14) else RETRIED, RETRIED),
+    "finally_comp": (DEAD if sys.version_info >= (3, 12) else RETRIED, RETRIED),
+    "finally_async": (RETRIED, RETRIED),
+    "finally_with": (DEAD, RETRIED),
+    "agather_summary": (EXHAUSTED, RETRIED),
+    "pool_direct": (DONE, DONE),
+    "pool_ids": (DONE, DONE),
+}
+
+
+@pytest.fixture(scope="module")
+def worker(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("data")
+    with ServerProcess.start(directory) as server, closing(flows.app):
+        flows.app.url = server.url
+        yield InlineWorker(flows.app)
+
+
+@pytest.mark.parametrize("policy", ["final", "retry"])
+@pytest.mark.parametrize("name", flows.WORKFLOWS)
+def test_a_workflow_of_0_4(worker, monkeypatch, name, policy):
+    monkeypatch.setenv("FELIXRESP_FAILED_STEPS", policy)
+    flows.notes.clear()
+    job = flows.WORKFLOWS[name].enqueue()
+
+    outcomes = [attempt.outcome for attempt in worker.run_until_empty()]
+
+    assert outcomes == OUTCOMES[name][policy == "retry"]
+    assert len(flows.notes) == len(set(flows.notes))
+    if "dead" in outcomes:
+        with pytest.raises(JobFailed, match=r'failed_steps="retry".* not for a task'):
+            job.result(0)
