@@ -149,3 +149,29 @@ def test_a_branch_cannot_take_the_name_of_a_failure_beside_it(run, shop):
             pool.submit(shop.do, "charge")
 
     assert (run(flow), shop.effects) == (["dead"], [])
+
+
+def test_a_handler_beside_it_does_not_end_its_tries(run, shop):
+    async def flow(shop):
+        async def pay():
+            try:
+                await shop.ado("charge")
+            except Declined:
+                has_tried.set()
+                await is_reported.wait()
+                await shop.ado("charge")
+
+        has_tried, is_reported = asyncio.Event(), asyncio.Event()
+        async with asyncio.timeout(30):
+            paying = asyncio.create_task(pay())
+            await has_tried.wait()
+            try:
+                await asyncio.create_task(shop.ado("book"))
+            except Declined:
+                await shop.ado("report")
+            is_reported.set()
+            await paying
+
+    shop.failures["book"] = 1
+
+    assert (run(flow), shop.effects) == (["done"], ["report", "charge"])
