@@ -28,6 +28,7 @@ class Isolation:
 
     def __init__(self, consumer: Any, deliveries: Deliveries) -> None:
         self._submit = consumer.on_task_request
+        self._buckets = consumer.task_buckets  # Of Celery's rate limits, by task.
         self._timer = consumer.timer
         self._deliveries = deliveries
         # Both by Attempt.concurrency_max.
@@ -40,7 +41,7 @@ class Isolation:
 
     def submit(self, request: Any) -> None:
         delivery = getattr(request, "delivery", None)
-        if _is_given_back(request):  # While it waited for Celery's rate limit.
+        if _is_given_back(request):  # On its way here.
             state.task_ready(request)
             return
         limit = delivery.attempt.concurrency_max if delivery else None
@@ -107,6 +108,12 @@ class Isolation:
                 request.give_back()
         for limit, requests in list(self._waiting.items()):
             self._waiting[limit] = deque(filterfalse(_is_given_back, requests))
+        for bucket in filter(None, self._buckets.values()):  # Each would use a token.
+            bucket.contents = deque(
+                (request, tokens)
+                for request, tokens in bucket.contents
+                if not _is_given_back(request)
+            )
 
     def _run(self, request: Any) -> None:
         if delivery := getattr(request, "delivery", None):

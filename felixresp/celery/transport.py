@@ -34,6 +34,7 @@ from felixresp.celery.postponed import Postponed, unless_shard_down
 from felixresp.celery.streams import Streams, consumer_name, is_full, is_missing
 
 _POLL_COUNT_MAX = 100
+_PAUSED_WAIT_S = 0.05
 _PUBLISH_WAIT_S = 30.0  # For a shard that is down, as for a silent server.
 _PUBLISH_PAUSE_S = 0.25
 _UNDECLARED_REPLIES_MS = 86_400_000  # Celery's default for result_expires.
@@ -379,13 +380,15 @@ class Transport(redis.Transport):
     implements = redis.Transport.implements.extend(batch_publish=False)
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> Any:
-        """Wait for messages, but briefly while all slots are full.
+        """Wait for messages, but briefly in a pause or while all slots are full.
 
         Nothing wakes a gevent worker whose slots are full when a task ends. So it times
         out early, and the sooner the younger its tasks are.
         """
         for channel in self.channels:
-            if timeout and (channel.is_paused or not channel.qos.can_consume()):
+            if timeout and channel.is_paused:
+                timeout = min(timeout, _PAUSED_WAIT_S)
+            if timeout and not channel.qos.can_consume():
                 age_s = time.monotonic() - channel.delivered_at
                 timeout = min(timeout, 0.002 + age_s / 4)
         return super().drain_events(connection, timeout)

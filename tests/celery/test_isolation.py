@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
+from kombu.utils.limits import TokenBucket
 
 from felixresp.celery.attempts import Attempt
 from felixresp.celery.deliveries import Delivery
@@ -17,6 +18,7 @@ class Worker:
     def __init__(self):
         self.running, self.due, self.timer = [], [], self
         self.queue, self.unstarted = [], []
+        self.task_buckets = {"unlimited": None, "limited": TokenBucket(1)}
         self.isolation = Isolation(self, self)
 
     @property
@@ -43,14 +45,14 @@ class Worker:
         delivery = Delivery(None, None, Attempt(number, 5), 0)
         request = SimpleNamespace(delivery=delivery, give_back=give_back)
         self.unstarted.append(request)
-        self.isolation.submit(request)
+        return request
 
     def rounds(self, attempts):
         """Receive tasks in these attempts, and yield those that run together."""
         self.queue += attempts
         while self.queue or self.unstarted:
             for _ in range(0 if self.is_paused() else len(self.queue)):
-                self.receive(self.queue.pop(0))
+                self.isolation.submit(self.receive(self.queue.pop(0)))
             if self.due:
                 self.due.pop()()
             assert self.running
@@ -91,3 +93,12 @@ def test_other_tasks_do_not_wait_for_ever(monkeypatch):
     monkeypatch.setattr("felixresp.celery.isolation._PAUSE_MAX_S", 0)
 
     assert list(Worker().rounds([1, 5, 1, 4, 5])) == [[1, 1, 4, 5], [5]]
+
+
+def test_a_task_that_is_given_back_uses_no_token_of_its_rate_limit():
+    worker = Worker()
+    bucket = worker.task_buckets["limited"]
+    bucket.add((worker.receive(1), 1))
+
+    assert next(worker.rounds([5])) == [5]
+    assert (worker.queue, list(bucket.contents)) == ([1], [])
