@@ -102,7 +102,8 @@ class Isolation:
 
     def _give_back_others(self) -> None:
         """Give back all tasks that have not started, but for one last attempt."""
-        kept = self._running[1][0] if self._running[1] else self._waiting[1][0].delivery
+        running, waiting = self._running[1], self._waiting[1]  # Last attempts.
+        kept = running[0] if running else waiting[0].delivery
         for request in self._deliveries.unstarted_requests():
             if request.delivery is not kept:
                 request.give_back()
