@@ -143,11 +143,19 @@ def test_a_worker_holds_no_other_task_in_its_pause(shop, pool):
         shop.send("hold", name)
     ids = [id_ for id_, _ in shop.client.xrange("celery")]
     shop.client.xreadgroup("workers", "killed", {"celery": ">"})
-    for id_, attempts in zip(ids, tasks.values(), strict=True):
-        nack = "XNACK celery workers SILENT IDS 1", id_, "RETRYCOUNT", attempts
-        shop.client.execute_command(*nack)
+    nacks = [
+        ("XNACK celery workers SILENT IDS 1", id_, "RETRYCOUNT", attempts)
+        for id_, attempts in zip(ids, tasks.values(), strict=True)
+    ]
+    shop.client.execute_command(*nacks[0])
     worker = shop.worker(*ALONE, f"--pool={pool}")
-    until(lambda: shop.starts("running") and shop.group()["claimed"] == 2)
+    until(lambda: shop.starts("running"))
+    with shop.client.pipeline() as together:
+        for nack in nacks[1:]:
+            together.execute_command(*nack)
+        together.execute()
+    until(lambda: worker.log.count("] received") >= len(tasks))
+    until(lambda: shop.group()["claimed"] == 2)
     shop.send("note", "new")
     shop.release("running")
     until(lambda: shop.starts("last") and shop.group()["claimed"] == 1)
