@@ -6,6 +6,7 @@ on another connection, shows it blocked.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -29,6 +30,9 @@ SETTINGS = {  # those that cases change
     b"stream-node-max-entries": b"100",
 }
 USERS = (b"u", b"v", b"w")  # those of the cases; each case begins without them
+_TTL = re.compile(r"\bH?TTL\b")
+_ROUNDED_S = 0.5  # After this long, TTL is a second less.
+_PLAYS_MAX = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +174,17 @@ def _lock_script(name: str) -> bytes:
 
 
 def play(case: Case, host: str, port: int, protocol: int, db: int = 0) -> list[Seen]:
+    """A case that reads a TTL is played again if a stall may have changed that."""
+    reads_ttl = any(_TTL.search(step.text) for step in case.steps)
+    for _ in range(_PLAYS_MAX if reads_ttl else 1):
+        began = time.monotonic()
+        seen = _play_once(case, host, port, protocol, db)
+        if time.monotonic() - began < _ROUNDED_S:
+            break
+    return seen
+
+
+def _play_once(case: Case, host: str, port: int, protocol: int, db: int) -> list[Seen]:
     try:
         player = Player(host, port, protocol, db)
     except (OSError, ConnectionClosed, NoReply):
