@@ -476,6 +476,12 @@ def test_a_failure_without_an_undo_is_retried(run, shop, queues, flow):
     assert (shop.effects, queues.step_keys()) == (["other", "charge"], [])
 
 
+def test_an_error_that_is_not_caught_undoes_nothing(run, shop):
+    shop.error, shop.failures["charge"] = ConnectionError, 2
+
+    assert (run(typed, max_attempts=2), shop.effects) == (["retry", "dead"], [])
+
+
 def test_retry_forgets_only_the_failure_of_its_handler(run, shop):
     def flow(shop):
         try:
