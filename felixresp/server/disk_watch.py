@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
 from felixresp.commands.context import StoreSpace
 from felixresp.log import log_line
 from felixresp.storage.base import Store
 from felixresp.system.out_of_memory import NO_MEMORY
+from felixresp.system.reasons import LoggedReasons
 
 _REASON_MS: Final = 1000  # How often to ask the store for its reason.
-_REASONS_MAX: Final = 100
-_FIGURES: Final = re.compile(r"\d+")
 
 
 class DiskWatch:
     def __init__(self, space: StoreSpace) -> None:
         self._space = space
         self._reason_due_ms = 0
-        self._logged: set[str] = set()  # Since writes are refused; without figures.
+        self._logged = LoggedReasons()  # Since writes are refused.
 
     def note_full(self, store: Store, now_ms: int) -> None:
         """Refuse writes, and log each reason once."""
@@ -33,9 +31,9 @@ class DiskWatch:
             space.lacks_memory = NO_MEMORY in reason
             if store.has_reserve():  # Finished jobs have freed what they wrote.
                 space.written_bytes = space.least_bytes = 0
-            if self._is_new(reason):
+            if self._logged.is_new(reason):
                 log_line(f"{reason}: commands that add data are refused", "error")
-            if exhausted and self._is_new("exhausted"):
+            if exhausted and self._logged.is_new("exhausted"):
                 log_line("the journal is full: polls and acks are refused too", "error")
 
     def note_room(self) -> None:
@@ -43,10 +41,3 @@ class DiskWatch:
         space.full = space.lacks_memory = space.only_deletions = False
         self._logged.clear()
         log_line("there is room again: commands that add data are taken", "info")
-
-    def _is_new(self, reason: str) -> bool:
-        kind = _FIGURES.sub("", reason)
-        if kind in self._logged or len(self._logged) >= _REASONS_MAX:
-            return False
-        self._logged.add(kind)
-        return True

@@ -39,6 +39,7 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.stores import open_map
 from felixresp.storage.survey import Machine, NameTaken, StoredMap, Survey
 from felixresp.system.liveness import STOPPING, set_unready, watch_loop
+from felixresp.system.reasons import LoggedReasons
 from felixresp.system.support import IS_LINUX, NO_SHARDS
 from felixresp.system.systemd import notify_ready, notify_stopping, ping_watchdog
 
@@ -234,17 +235,16 @@ class Supervisor:
             child.hang_up()
 
     async def _keep_surveying(self) -> None:
-        failing = False
+        logged = LoggedReasons()
         while True:
             await asyncio.sleep(_SURVEY_S)
             try:
                 await self._survey_once()
             except StoreError as error:
-                if not failing:
+                if logged.is_new(str(error)):
                     log_line(f"the shards stay where they are: {error}")
-                failing = True
             else:
-                failing = False
+                logged.clear()
                 self._woken.set()
 
     async def _survey_once(self) -> None:

@@ -19,7 +19,11 @@ from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.connection.orphans import GROW_NAME
 from felixresp.storage.postgresql.failover import read_primary
-from felixresp.storage.postgresql.schema import SHARDED_FORMAT, read_secret
+from felixresp.storage.postgresql.schema import (
+    SHARDED_FORMAT,
+    allow_format_update,
+    read_secret,
+)
 from felixresp.storage.postgresql.shards import split_locks
 from felixresp.storage.postgresql.shards.map_copies import note_use
 from felixresp.storage.postgresql.shards.shard_identity import (
@@ -121,6 +125,7 @@ class Split:
             raise Outdated(msg)
         expected = await read_expected(self._map, self._parent.id)
         await check_schema(self._source, expected)
+        await allow_format_update(self._map)
         await self._map.execute(_FORGET)
         await self._target.address.check(self._target)
         await _lock(self._target, split_locks.cloning(self._new.id))

@@ -11,7 +11,7 @@ from secrets import token_hex
 from felixresp.storage.base import Misplaced, Sharded, StoreError
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
-from felixresp.storage.postgresql.connection.connecting import ALREADY_CREATED
+from felixresp.storage.postgresql.connection.connecting import ALREADY_CREATED, Denied
 from felixresp.storage.postgresql.connection.link import Link
 
 FORMAT = 2
@@ -25,7 +25,7 @@ where relname = 'partition' and nspname ~ '^felixresp_[0-9]+$' order by 1 limit 
 """
 # No compression, and no TOAST for a row that fits into a page.
 _TABLES = """
-create table cluster (format int not null, secret text not null);
+create table cluster (format int not null, secret text primary key);
 create table partition (
     id int primary key, epoch bigint not null, node text, seq bigint not null,
     stopped_cleanly bool not null);
@@ -58,6 +58,13 @@ select format, secret,
     (select pg_has_role(relowner, 'usage') from pg_class
      where oid = to_regclass('partition'))
 from cluster
+"""
+_LACKS_REPLICA_IDENTITY = """
+select from pg_class
+where oid = to_regclass('cluster') and relreplident = 'd'
+    and to_regclass('cluster_pkey') is null and exists(
+        select from pg_publication_tables join pg_publication using (pubname)
+        where pubupdate and schemaname = current_schema() and tablename = 'cluster')
 """
 _IS_OUTDATED = f"select from cluster where format < {FORMAT}"
 _RAISE_FORMAT = f"update cluster set format = {FORMAT} where format < {FORMAT}"
@@ -127,8 +134,24 @@ async def is_outdated(link: Link) -> bool:
     return bool(await link.fetch(_IS_OUTDATED))
 
 
+async def allow_format_update(link: Link) -> None:
+    """Before 0.6.0 the table ``cluster`` got no primary key, and PostgreSQL refuses to
+    update such a table in a publication. Raises StoreError."""
+    if await link.fetch(_LACKS_REPLICA_IDENTITY):
+        alter = f"alter table {link.address.schema}.cluster replica identity full"
+        try:
+            await link.execute(f"set local lock_timeout = '1500ms'; {alter}")
+        except Denied as denial:
+            msg = (
+                f"a table in {link.address.shown} is in a publication, and has no"
+                f" primary key; as its owner, run: {alter}"
+            )
+            raise StoreError(msg) from denial
+
+
 async def begin_upgrade(link: Link) -> None:
     """Raise the format in a transaction, which the caller ends."""
+    await allow_format_update(link)
     await link.execute("begin")
     if await link.execute(_RAISE_FORMAT) == "UPDATE 1":  # Or another server did.
         await link.execute(_UPGRADE)

@@ -1,11 +1,11 @@
 """Where PostgreSQL is, how to connect, and which of its settings durability needs.
 
-Nothing else imports asyncpg. The URL is read as libpq reads it, with its environment
-variables, password file and service file.
+Nothing else imports asyncpg.
 """
 
 from __future__ import annotations
 
+import asyncio
 import re
 import socket
 import ssl
@@ -16,6 +16,9 @@ from urllib.parse import parse_qs, unquote, urlsplit
 import asyncpg
 
 from felixresp.storage.base import StoreError
+from felixresp.storage.postgresql.connection.backoff import Backoff
+from felixresp.storage.postgresql.connection.password_file import Password
+from felixresp.storage.postgresql.connection.url import BadOption, Url
 
 if TYPE_CHECKING:
     from felixresp.storage.postgresql.connection.link import Link
@@ -77,12 +80,17 @@ _UNSAFE = {
         f"set {_STANDBYS}",
     ),
 }
-_POOLER = "is a connection pooler, which may give each statement another server"
-_POOLER_REMEDY = "give the address of the server behind it"
-_SETTINGS = """
-select name, current_setting(name) from unnest($1::text[]) as name
-union all select 'pid', pg_backend_pid()::text
-"""
+_PROXY = "proxy"
+_POOLER = (
+    "it is a connection pooler or a proxy. If it gives each connection a session of its"
+    " own, {allow}. In transaction mode it can lose acknowledged jobs: give the address"
+    " of the server behind it"
+)
+# Between attempts to connect. The primary must be back well within a lease of its
+# standby, or an outage would end in a failover.
+_PAUSE_MAX_S = 0.5
+_LOGIN_PAUSE_MAX_S = 2.0  # Providers block clients with many failed logins.
+_SETTINGS = "select name, current_setting(name) from unnest($1::text[]) as name"
 # Host, port and database, if no password can be mixed into them.
 _PLACE = re.compile(r"[^:]+://(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?")
 # Splits a URL around its list of hosts.
@@ -93,6 +101,10 @@ _COUNT = re.compile(r"\s*(?:(?:any|first)\s+)?(\d+)\s*\(", re.IGNORECASE)
 
 class Unsuitable(StoreError):
     """This PostgreSQL could lose acknowledged writes, or takes none."""
+
+
+class LoginFailed(ConnectionRefusedError):
+    """PostgreSQL or its proxy does not accept the password."""
 
 
 def schema_of(shard: int) -> str:
@@ -113,6 +125,8 @@ class Address:
         before, hosts, after = found.groups() if found else (url, "", "")
         self._parts = before, hosts.split(","), after
         self._allowed = allowed
+        self.has_proxy = _PROXY in allowed
+        self._backoff = Backoff()
         self._has_worked = False
         self._unsafe = {n: row for n, row in _UNSAFE.items() if n not in allowed}
         # The URL may hold a password, also among its parameters.
@@ -141,42 +155,97 @@ class Address:
         settings = {**_SESSION, "search_path": self.schema, **settings}
         if _SYNCHRONOUS_COMMIT not in self._allowed:
             settings[_SYNCHRONOUS_COMMIT] = "on"
+        self._backoff.begin_attempt()
+        try:
+            connection = await self._connect_any(timeout_s, settings)
+        except TimeoutError:  # That was pause enough.
+            raise
+        except PG_ERRORS as error:
+            is_login = isinstance(error, LoginFailed)
+            pause_max_s = _LOGIN_PAUSE_MAX_S if is_login else _PAUSE_MAX_S
+            self._backoff.note_failure(error, pause_max_s)
+            raise
+        self._backoff.note_success()
+        self._has_worked = True
+        return connection
+
+    async def _connect_any(self, timeout_s: float, settings: dict[str, str]) -> Any:
         before, hosts, after = self._parts
         tries = len(hosts)
         while True:
             try:
-                connection = await asyncpg.connect(
-                    before + ",".join(hosts) + after,
-                    password=self._password or None,
-                    timeout=timeout_s,
-                    server_settings=settings,
-                )
+                url = Url(before + ",".join(hosts) + after)
+                async with asyncio.timeout(min(timeout_s, url.connect_max_s)):
+                    return await self._open_session(url, settings)
             except TimeoutError:
                 # All hosts share the timeout, and a silent one used it up.
                 hosts = [*hosts[1:], hosts[0]]
                 self._parts = before, hosts, after
                 tries -= 1
                 if not tries:
-                    raise
-            except asyncpg.ProtocolViolationError as error:
-                if "unsupported startup parameter" not in str(error).lower():
-                    raise
-                # PgBouncer refuses our session's settings, so check() never sees it.
-                # This error ends a start, while a running server tries again.
-                msg = f"it {_POOLER}; {_POOLER_REMEDY}"
-                raise ConnectionRefusedError(msg) from None
+                    pool = (
+                        "; the proxy's pool may be too small" if self.has_proxy else ""
+                    )
+                    msg = f"the attempt to connect timed out{pool}"
+                    raise TimeoutError(msg) from None
             except OSError:  # An untrusted certificate is a ValueError too.
                 raise
             except ValueError as error:
-                if (
-                    self._has_worked
-                ):  # A password file or certificate is being replaced.
-                    raise OSError(type(error).__name__) from None
-                msg = "the URL of the store cannot be read; " + _ESCAPES
+                if self._has_worked:  # A file is being replaced.
+                    raise OSError(_explain_url(error)) from None
+                msg = f"cannot use {self.shown}: {_explain_url(error)}"
                 raise StoreError(msg) from None
-            else:
-                self._has_worked = True
-                return connection
+
+    async def _open_session(self, url: Url, settings: dict[str, str]) -> Any:
+        """A proxy drops or refuses startup parameters, so there they are set later."""
+        at_startup, later = ({}, settings) if self.has_proxy else (settings, {})
+        connection = await self._log_in(url, at_startup)
+        try:
+            if connection.get_server_version().major >= 17:
+                later = {**later, "transaction_timeout": "0"}
+            calls = (f"set_config('{n}', '{v}', false)" for n, v in later.items())
+            statement = f"select {', '.join(calls)}"
+            # A pooler makes up the process ID. Its other clients inherit the session,
+            # so nothing may be set or prepared there.
+            if not self.has_proxy:
+                statement += f" where pg_backend_pid() = {connection.get_server_pid()}"
+            if await connection.execute(statement) != "SELECT 1":
+                raise self._pooler_refused()
+        except BaseException:
+            connection.terminate()
+            raise
+        return connection
+
+    async def _log_in(self, url: Url, settings: dict[str, str]) -> Any:
+        if self._password:
+            password = Password(self._password, "the password is from the store's URL")
+        else:
+            password = url.password()
+        try:
+            return await asyncpg.connect(
+                url.dsn,
+                password=password.text,
+                ssl=url.system_tls(),
+                server_settings=settings,
+            )
+        except (FileNotFoundError, PermissionError):
+            url.check_tls_files()
+            raise
+        except asyncpg.PostgresError as error:
+            # A proxy has one error code for everything.
+            text = str(error).partition("\n")[0]
+            is_unsupported = "unsupported startup parameter" in text.lower()
+            if is_unsupported and not self.has_proxy:
+                raise self._pooler_refused() from None
+            if is_unsupported or isinstance(error, asyncpg.UndefinedObjectError):
+                msg = f"{text}; remove it from the URL"
+                raise ConnectionRefusedError(msg) from None
+            if isinstance(error, asyncpg.InvalidPasswordError) or (
+                "authentication failed" in text
+            ):
+                msg = f"{text}; {password.origin}"
+                raise LoginFailed(msg) from None
+            raise
 
     async def is_durable(self, link: Link) -> bool:
         """For after a commit that may have waited: emptying synchronous_standby_names
@@ -190,19 +259,36 @@ class Address:
         if int(found["server_version_num"]) < _VERSION_MIN * 10_000:
             why = f"is older than PostgreSQL {_VERSION_MIN}"
             raise self._refuse(why, "upgrade it")
-        if int(found["pid"]) != link.backend_pid:
-            raise self._refuse(_POOLER, _POOLER_REMEDY)
         if found["transaction_read_only"] == "on":
             why = "takes no writes: it is a standby, or set to be read-only"
             raise self._refuse(why, "give the address of the primary")
         for name, (value, why, remedy) in self._unsafe.items():
             if found[name] == value:
-                allow = f"allow it with --store-allow {name}"
-                raise self._refuse(why, f"{remedy}, or {allow}")
+                raise self._refuse(why, f"{remedy}, or {self._how_to_allow(name)}")
         return 1 + count_standbys(found[_STANDBYS])
+
+    def _how_to_allow(self, name: str) -> str:
+        advice = f"allow it with --store-allow {name}"
+        if self._allowed:
+            advice += f' (in all: "{" ".join([*self._allowed, name])}")'
+        return advice
+
+    def _pooler_refused(self) -> ConnectionRefusedError:
+        """This error ends a start, while a running server tries again."""
+        return ConnectionRefusedError(_POOLER.format(allow=self._how_to_allow(_PROXY)))
 
     def _refuse(self, why: str, remedy: str) -> Unsuitable:
         return Unsuitable(f"{self.shown} {why}; {remedy}")
+
+
+def _explain_url(error: ValueError) -> str:
+    """The text of an unknown error may quote a part of the password."""
+    if not isinstance(error, BadOption | asyncpg.ClientConfigurationError):
+        return f"the URL of the store cannot be read; {_ESCAPES}"
+    text = str(error).partition("\n")[0]
+    if "root certificate" in text:
+        text += "; add sslrootcert=system, or sslrootcert=FILE with the provider's CA"
+    return text
 
 
 def count_standbys(names: str) -> int:

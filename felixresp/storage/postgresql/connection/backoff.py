@@ -1,0 +1,33 @@
+"""Backoff between attempts to connect, which all connections to one address share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from felixresp.clock import boot_seconds
+
+_SHARE: Final = 0.2  # Of the outage so far.
+
+
+class Backoff:
+    """Callers retry at their own pace, and get the last error during a pause."""
+
+    def __init__(self) -> None:
+        self._error: Exception | None = None
+        self._since_s = self._tried_s = self._pause_s = 0.0
+
+    def begin_attempt(self) -> None:
+        error, now_s = self._error, boot_seconds()
+        if error is not None and now_s < self._tried_s + self._pause_s:
+            raise error.with_traceback(None)
+        self._tried_s = now_s
+
+    def note_failure(self, error: Exception, pause_max_s: float) -> None:
+        now_s = boot_seconds()
+        if self._error is None:
+            self._since_s = now_s
+        self._pause_s = min((now_s - self._since_s) * _SHARE, pause_max_s)
+        self._error = error
+
+    def note_success(self) -> None:
+        self._error = None

@@ -1,0 +1,30 @@
+"""Log each reason for a lasting failure once."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_REASONS_MAX: Final = 100
+_FIGURES: Final = re.compile(r"\d+")
+
+
+class LoggedReasons:
+    """Reasons that differ only in their figures count as one."""
+
+    def __init__(self) -> None:
+        self._kinds: set[str] = set()
+
+    def is_new(self, reason: str) -> bool:
+        """If so, the caller logs it."""
+        kind = _FIGURES.sub("", reason)
+        if kind in self._kinds or len(self._kinds) >= _REASONS_MAX:
+            return False
+        self._kinds.add(kind)
+        return True
+
+    def clear(self) -> bool:
+        """The failure is over. Returns whether there was one."""
+        had_any = bool(self._kinds)
+        self._kinds.clear()
+        return had_any
