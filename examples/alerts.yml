@@ -136,6 +136,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full: commands that add data are refused"
           description: "Trim streams, or remove other files."
+      - alert: CheckpointsFail
+        expr: felixresp_checkpoint_failures > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Checkpoints of {{ $labels.instance }} fail, so it will stop taking jobs"
+          description: "felixresp queues and the log have the cause, such as a rotated password of PostgreSQL."
       - alert: MemoryFull
         expr: felixresp_memory_full > 0
         for: 1m

@@ -31,6 +31,7 @@ tests:
       - {series: 'felixresp_system_memory_bytes{instance="a"}', values: "10x120"}
       - {series: 'felixresp_connected_clients{instance="a"}', values: "95x120"}
       - {series: 'felixresp_max_clients{instance="a"}', values: "100x120"}
+      - {series: 'felixresp_checkpoint_failures{instance="a"}', values: "0+60x120"}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 1m
@@ -51,6 +52,7 @@ tests:
           - {labels: '{alertname="ServerDown"}', value: 1}
           - {labels: '{alertname="ShardDown"}', value: 1}
           - {labels: '{alertname="NoRoom"}', value: 1}
+          - {labels: '{alertname="CheckpointsFail"}', value: 1}
           - {labels: '{alertname="MemoryFull"}', value: 1}
           - {labels: '{alertname="EntriesLost"}', value: 1}
           - {labels: '{alertname="SlowDisk"}', value: 1}

@@ -1,12 +1,12 @@
-"""Ask whether a server, or one of its shards, lacks memory or disk space."""
+"""Ask whether a server, or a shard, lacks memory or disk space, or checkpoints fail."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from felixresp.client.reply_maps import named, read_map
+from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
 
 ASK_FULL = "XOVERVIEW", "MATCH", "", "FULL"
@@ -26,20 +26,34 @@ class Shortage:
     may_configure: bool = False
 
 
-def read_shortages(reply: Any) -> list[Shortage]:
+@dataclass(frozen=True, slots=True)
+class CheckpointError:
+    """Why checkpoints fail, if not for a shortage."""
+
+    shard: int | None = None
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class StoreHealth:
+    full: Sequence[Shortage] = ()
+    checkpoint_errors: Sequence[CheckpointError] = ()  # Empty before 0.6.0.
+
+
+def read_shortages(reply: Any) -> StoreHealth:
     """Parse the reply to ASK_FULL."""
-    return [read_map(Shortage, row) for row in named(reply).get("full", ())]
+    return read_map(StoreHealth, reply)
 
 
-def ask_shortages() -> RoundTrips[list[Shortage]]:
+def ask_shortages() -> RoundTrips[StoreHealth]:
     """Return the shortages, or none if the server does not tell this user."""
     (reply,) = yield [ASK_FULL]
     if not isinstance(reply, Exception):
         return read_shortages(reply)
     if "syntax error" not in str(reply):
-        return []
+        return StoreHealth()
     (info,) = yield [("INFO", "server", "memory", "persistence")]
-    return _from_info(info) if isinstance(info, str) else []
+    return StoreHealth(_from_info(info) if isinstance(info, str) else ())
 
 
 def _from_info(text: str) -> list[Shortage]:

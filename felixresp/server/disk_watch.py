@@ -1,4 +1,4 @@
-"""Tell commands and the log whether the store has space for writes, and why not."""
+"""Tell commands and the log why the store refuses writes, or checkpoints fail."""
 
 from __future__ import annotations
 
@@ -18,6 +18,15 @@ class DiskWatch:
         self._space = space
         self._reason_due_ms = 0
         self._logged = LoggedReasons()  # Since writes are refused.
+        self._logged_errors = LoggedReasons()  # Since checkpoints fail.
+
+    def note_checkpoints(self, store: Store) -> None:
+        """In PostgreSQL they may fail while writes go on."""
+        error = self._space.checkpoint_error = store.statistics.checkpoint_error
+        if not store.statistics.checkpoint_failures and self._logged_errors.clear():
+            log_line("checkpoints succeed again", "info")
+        elif error and not self._space.full and self._logged_errors.is_new(error):
+            log_line(f"checkpoints fail: {error}", "error")
 
     def note_full(self, store: Store, now_ms: int) -> None:
         """Refuse writes, and log each reason once."""

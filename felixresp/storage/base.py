@@ -148,6 +148,8 @@ class Statistics:
 
     def __init__(self) -> None:
         self.checkpoints = 0
+        self.checkpoint_failures = 0  # In a row.
+        self.checkpoint_error = ""  # Of the last one, unless it lacked space or memory.
         self.checkpoint_began_ms = -1  # Start of the running background checkpoint.
         self.checkpoint_took_ms = -1  # Duration of the last background checkpoint.
         self.rewrites = Rewrites()

@@ -40,6 +40,8 @@ class ShortageLog:
         except ReplyError:
             return _REFUSED_S
         for one in advise(shortages, self._url):
+            if not one.refuses_writes:
+                continue
             self._logged_at = time.monotonic()
             commands = " ".join(f"{why}: `{line}`." for why, line in one.commands)
             self._log(f"the server has no room. {one.title}. {one.text} {commands}")

@@ -54,8 +54,9 @@ examples:
   felixresp queues mail
   felixresp queues --match 'mail*' --sort waiting --json
 
-Exits with status 0 if no queue needs attention, 3 if one does or if memory or
-disk is full, and 1 if the server is unreachable or refuses the request.
+Exits with status 0 if no queue needs attention, 3 if one does, if memory or
+disk is full or if checkpoints fail, and 1 if the server is unreachable or
+refuses the request.
 """
 _EXIT_NEEDS_ATTENTION = 3
 _NO_GROUP = "no-group"  # Task queues among these are nogroup, the others idle.
@@ -217,8 +218,8 @@ class _View:
         # A list that is being watched vanishes with its last job.
         if args.queue and is_empty and not self._last:
             raise no_queue(self._server, args.queue)
-        shortages = self._server.run(ask_shortages())
-        full = advise(shortages, self._server.signed_in_url)
+        health = self._server.run(ask_shortages())
+        full = advise(health, self._server.signed_in_url)
         is_well = not (overview.needing_attention or full or overview.missing_shards)
         self.status = 0 if is_well else _EXIT_NEEDS_ATTENTION
         tasks = NO_TASKS
@@ -228,7 +229,12 @@ class _View:
         if args.json:
             return [
                 self._json(
-                    overview, tasks, full=shortages, advice=full, other_databases=others
+                    overview,
+                    tasks,
+                    full=health.full,
+                    checkpoint_errors=health.checkpoint_errors,
+                    advice=full,
+                    other_databases=others,
                 )
             ]
         sought = args.match or args.queue

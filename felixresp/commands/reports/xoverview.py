@@ -21,7 +21,7 @@ from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.groups.top_k import TopK
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.reports.xoverview_databases import DATABASES, other_databases
-from felixresp.commands.reports.xoverview_full import shortages
+from felixresp.commands.reports.xoverview_full import checkpoint_errors, shortages
 from felixresp.commands.reports.xoverview_lists import (
     ListRow,
     keys_in_use,
@@ -243,6 +243,7 @@ class _Overview:
             reply[b"lists"] = yield from self._show_lists()
         if options.full:
             reply[b"full"] = shortages(self._ctx)
+            reply[b"checkpoint-errors"] = checkpoint_errors(self._ctx)
         if options.figures:
             reply[b"figures"] = b"\n".join(self._figures)
         return Map(tuple(reply.items()))

@@ -1,4 +1,4 @@
-"""XOVERVIEW FULL: whether the server lacks memory or disk space, and what takes it."""
+"""XOVERVIEW FULL: whether the server lacks memory or disk space, or checkpoints fail."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from felixresp.commands.early_expiry import is_memory_full
 from felixresp.commands.groups.allowed import allowed
 from felixresp.protocol.reply import Map, Reply
 
+_ERROR_MAX = 1000
 _CONFIGURE = ((b"config", b"CONFIG SET maxmemory 0"),)
 
 
@@ -17,6 +18,16 @@ def shortages(ctx: Context) -> list[Reply]:
     if ctx.space.full:
         causes.append(b"allocation" if ctx.space.lacks_memory else b"disk")
     return [_row(ctx, cause) for cause in causes]
+
+
+def checkpoint_errors(ctx: Context) -> list[Reply]:
+    """Return this shard's row, if it has one."""
+    shard, error = ctx.client.shard, ctx.space.checkpoint_error[:_ERROR_MAX]
+    row = (
+        (b"shard", None if shard is None else shard.id),
+        (b"error", error.encode(errors="replace")),
+    )
+    return [Map(row)] if error else []
 
 
 def _row(ctx: Context, cause: bytes) -> Map:

@@ -17,6 +17,7 @@ from felixresp.storage.checkpoint.checkpoint import Checkpoint, Image
 from felixresp.storage.checkpoint.image import WriteFailed
 from felixresp.storage.formats.records import State
 from felixresp.system.liveness import may_block
+from felixresp.system.out_of_memory import NO_MEMORY
 
 # A checkpoint can be deferred to this multiple of checkpoint-bytes.
 LATER_MAX: Final = 4
@@ -130,6 +131,7 @@ class Checkpointer:
         self._dropped: Sequence[tuple[int, bool]] = ()
         self._garbage_left = False
         self._compacted_bytes = 0  # Copied in the background since the last snapshot.
+        self._forget_failures()  # The statistics outlive a reload.
 
     def write_now(self, state: State) -> bool:
         """Write a checkpoint in recovery; return False if there is no space for it.
@@ -354,7 +356,7 @@ class Checkpointer:
         if checkpoint.failure is not None:
             self._fail(checkpoint.failure)
             return
-        self.failing = ""
+        self._forget_failures()
         self._late_ms = None
         self._statistics.checkpoints += 1
         self._garbage_left = checkpoint.garbage_left
@@ -374,3 +376,11 @@ class Checkpointer:
         self._retry_ms = self._now_ms + _RETRY_MS
         self._just_failed = True
         self._journal.recheck_space()
+        is_full = failure.lacks_space and self._journal.low_on_space
+        is_shortage = is_full or NO_MEMORY in self.failing
+        self._statistics.checkpoint_error = "" if is_shortage else self.failing
+        self._statistics.checkpoint_failures += 1
+
+    def _forget_failures(self) -> None:
+        self.failing = self._statistics.checkpoint_error = ""
+        self._statistics.checkpoint_failures = 0

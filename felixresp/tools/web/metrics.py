@@ -45,6 +45,7 @@ _GAUGES: Sequence[_Spec] = (
     ("system_memory_bytes", "total_system_memory", 1, "Memory of the machine."),
     ("cache_bytes", "cached_nodes_bytes", 1, "Size of the evictable entry cache."),
     ("journal_bytes", "aof_current_size", 1, "Journal since the last checkpoint."),
+    ("checkpoint_failures", "rdb_saves_consecutive_failures", 1, "Failures in a row."),
     ("disk_bytes", "used_disk", 1, "Size of the data on disk."),
     ("standby_servers", "servers_standing_by", 1, "Standbys available for failover."),
     ("scheduled_entries", "scheduled_entries", 1, "Entries that are not due yet."),

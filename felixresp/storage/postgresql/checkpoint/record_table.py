@@ -263,11 +263,14 @@ class RecordTable(Records):
             writer.run("commit")
         except Exception as exc:  # Memory may be short too.
             self._write_silence_s = link.silence_s  # A timeout has doubled it.
+            failure = WriteFailed(
+                f"cannot write to {self.place}: {describe_error(exc)}"
+            )
             if isinstance(exc, DiskFull):
+                failure.lacks_space = True
                 self._reserve.checkpoint_fits = False
                 call(self._reserve.note_full())
-            msg = f"cannot write to {self.place}: {describe_error(exc)}"
-            raise WriteFailed(msg) from exc
+            raise failure from exc
         else:
             self._reserve.checkpoint_fits = True
             self._write_silence_s = _WRITE_SILENCE_S
