@@ -214,7 +214,7 @@ class Ledger:
         """
         assert not self._saving.count
         self._saving, self.unsaved = self.unsaved, ValueSet()
-        self._saving.sort()  # Neighbours share the database's pages.
+        self._saving.sort()  # Only then do new values fill the database's pages.
         self._unstored_from = self.next_number
         self.epoch += 1
         dropped, self.dropped = self.dropped, []

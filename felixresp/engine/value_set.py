@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from felixresp.engine.value import Value
 
 _PAGE_BITS: Final = 11  # Several pages fit into one commit of a checkpoint.
+_NUMBER: Final = attrgetter("number")
 
 
 class ValueSet:
@@ -17,6 +19,7 @@ class ValueSet:
         # No page is empty. A value maps to its snapshot, if one was kept.
         self._pages: dict[int, dict[Value, Any]] = {}
         self.count = 0
+        self._sorted_at = -1  # The page that ``pop_snapshot`` has sorted last.
 
     def __len__(self) -> int:
         return self.count
@@ -48,8 +51,8 @@ class ValueSet:
         return True
 
     def sort(self) -> None:
-        """Have ``pop`` go through the pages in order."""
-        self._pages = {at: self._pages[at] for at in sorted(self._pages)}
+        """Have ``pop_snapshot`` go from the lowest number up."""
+        self._pages = {at: self._pages[at] for at in sorted(self._pages, reverse=True)}
 
     def keep_snapshot(self, value: Value) -> None:
         """Take the value's snapshot for ``pop_snapshot``, if it is there."""
@@ -61,6 +64,10 @@ class ValueSet:
         return self._pop_item()[0]
 
     def pop_snapshot(self) -> Any:
+        if self._sorted_at not in self._pages:  # Sorting all at once would be a pause.
+            self._sorted_at, page = self._pages.popitem()
+            values = sorted(page, key=_NUMBER, reverse=True)
+            self._pages[self._sorted_at] = {each: page[each] for each in values}
         value, kept = self._pop_item()
         return value.snapshot() if kept is None else kept
 

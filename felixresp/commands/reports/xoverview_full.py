@@ -1,4 +1,4 @@
-"""XOVERVIEW FULL: whether the server lacks memory or disk space, or checkpoints fail."""
+"""XOVERVIEW FULL: a lack of memory or disk space, and checkpoints that fail."""
 
 from __future__ import annotations
 

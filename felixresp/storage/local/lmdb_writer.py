@@ -63,8 +63,11 @@ class RowWriter:
             self.close()
             msg = "the last checkpoint is not rolled back yet"
             raise StoreError(msg)
-        self._slices.last()
-        number = lmdb_chunks.next_number(self._slices.key())
+        self._last_keys = {
+            name: cursor.key() if cursor.last() else b""
+            for name, cursor in self._cursors.items()
+        }
+        number = lmdb_chunks.next_number(self._last_keys[SLICES])
         self._splitter = lmdb_chunks.Splitter(self._page_bytes, number)
 
     def _begin(self) -> None:
@@ -111,15 +114,25 @@ class RowWriter:
         data = records.seal(key, data)
         if name == PAYLOADS:
             self._put_payload(key, data, grows=grows)
-        else:
+        elif not self._append(name, key, data):
             self._cursors[name].put(key, data)
         self._count()
+
+    def _append(self, name: str, key: bytes, data: bytes) -> bool:
+        """Store the record if it comes last in its table. An append leaves full pages;
+        a put splits them, and may leave a single record in each."""
+        if key <= self._last_keys[name]:
+            return False
+        self._last_keys[name] = key
+        return self._cursors[name].put(key, data, append=True)
 
     def _put_payload(self, key: bytes, data: bytes, *, grows: bool) -> None:
         if not grows:
             data, rest = self._splitter.split(key, data)
             if rest:
                 self._slices.putmulti(rest, append=True)
+        if self._append(PAYLOADS, key, data):
+            return
         cursor = self._cursors[PAYLOADS]
         if not cursor.put(key, data, overwrite=False):  # The old one may have slices.
             self._delete_slices(key, cursor.get(key, b""))
