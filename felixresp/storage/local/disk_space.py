@@ -37,6 +37,7 @@ class DiskSpace:
     ) -> None:
         self.is_low = False  # New data is refused.
         self.has_reserve = False  # It is refused only until there is some more room.
+        self.used_bytes = 0  # The pages that hold records.
         self.database_bytes = 0  # Free pages inside the database file.
         self.copied_bytes = (
             0  # The pages that a checkpoint of deletions copies at most.

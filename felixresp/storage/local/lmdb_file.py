@@ -335,6 +335,14 @@ class CheckpointFile:
         except (lmdb.Error, StoreError):
             return 0
 
+    def sparse_bytes(self, data_bytes: int) -> int:
+        """Unused space inside the used pages; 0 if unknown. ``data_bytes`` is the data
+        in memory, which has all records of keys."""
+        try:
+            return lmdb_space.sparse_bytes(self._statistics()["values"], data_bytes)
+        except (lmdb.Error, StoreError):
+            return 0
+
     def _statistics(self) -> dict[str, Any]:
         with self._begin() as txn:
             return {name: txn.stat(db) for name, db in self._dbs.items()}

@@ -42,6 +42,12 @@ def copied_bytes(tables: Mapping[str, Table]) -> int:
     return total - backlog - large * 3 // 4 + lists + used_bytes(tables["deltas"])
 
 
+def sparse_bytes(values: Table, records_bytes: int) -> int:
+    """Return what a rewrite saves at least in the pages of ``values``, given an upper
+    bound of its records. Appended pages are about two thirds full at worst."""
+    return max(values["leaf_pages"] * values["psize"] - records_bytes * 3 // 2, 0)
+
+
 def has_readers(env: lmdb.Environment) -> bool:
     """Tell whether any process has a read transaction open."""
     env.reader_check()

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from felixresp.config import MiB
+from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import Rewrites, StoreError
 from felixresp.storage.checkpoint.checkpointer import Checkpointer
 from felixresp.storage.local.disk_space import DiskSpace
@@ -22,6 +23,7 @@ from felixresp.system.out_of_memory import describe_error
 
 _SMALL_BYTES = MiB  # Such a file is not copied, even on request.
 _SLACK_BYTES = 16 * MiB  # A file may have this much beyond twice its records.
+_SPARSE_PART: Final = 8  # On a full disk, a rewrite must save this part of the pages.
 _UNUSED_MS: Final = 30_000  # How long space is unused before it is given back.
 _DELETING_MS: Final = 60_000  # How long a request waits for deletions to be stored.
 _RETRY_MS: Final = 30_000  # Doubles with each failure in a row,
@@ -59,7 +61,7 @@ class SpareSegments:
 
 
 class Rewriter:
-    """Decides when to rewrite, and runs it. ``notices`` takes lines for the log."""
+    """Decides when to rewrite, and runs it."""
 
     def __init__(
         self,
@@ -67,13 +69,13 @@ class Rewriter:
         checkpointer: Checkpointer,
         space: DiskSpace,
         rewrites: Rewrites,
-        notices: list[str],
+        keyspace: Keyspace,
     ) -> None:
         self._database = database
         self._checkpointer = checkpointer
         self._space = space
         self._rewrites = rewrites
-        self._notices = notices
+        self._keyspace = keyspace
         self._copy: Copy | None = None
         self._now_ms = self._retry_ms = 0
         self._asked_ms: int | None = None
@@ -86,7 +88,8 @@ class Rewriter:
         database = self._database
         self._space.database_bytes = database.free_bytes
         self._space.copied_bytes = database.copied_bytes
-        spare_bytes = database.size_bytes - 2 * database.used_bytes - _SLACK_BYTES
+        self._space.used_bytes = database.used_bytes
+        spare_bytes = database.size_bytes - 2 * self._space.used_bytes - _SLACK_BYTES
         self._too_large = spare_bytes > 0
         # A steady load needs room for its last two checkpoints besides the records.
         if spare_bytes <= 2 * database.written_bytes:
@@ -99,14 +102,37 @@ class Rewriter:
             return self._watch(self._copy)
         checkpointer, asked = self._checkpointer, self._rewrites.scheduled
         checkpointer.eager = asked
-        if not (asked or self._too_large):
+        if asked:
+            due = self._request_is_due()
+        elif self._space.is_low and now_ms >= self._retry_ms and self._is_sparse():
+            due = True
+        elif self._too_large:
+            due = self._unused_for_long()
+        else:
             return None
-        due = self._request_is_due() if asked else self._unused_for_long()
         saving = checkpointer.pending or checkpointer.imminent
         if saving or self._database.has_readers or not due:
             return _WAITING_MS
         self._begin()
         return _COPYING_MS
+
+    def _is_sparse(self) -> bool:
+        """Whether half-empty pages take much. They count against the reserve too."""
+        if self._checkpointer.running:
+            return False
+        least_bytes = max(self._space.used_bytes // _SPARSE_PART, _SMALL_BYTES)
+        return self._database.sparse_bytes(self._keyspace.data_bytes) > least_bytes
+
+    def _lacking_bytes(self) -> int:
+        """The space that a copy lacks, even with that of the free pages."""
+        database, space = self._database, self._space
+        size_bytes = database.used_bytes - database.sparse_bytes(
+            self._keyspace.data_bytes
+        )
+        if 0 < space.lacks_for_copy(size_bytes) <= database.free_bytes:
+            database.release_free_pages()
+            space.database_bytes = database.free_bytes
+        return space.lacks_for_copy(size_bytes)
 
     def _request_is_due(self) -> bool:
         if self._asked_ms is None:
@@ -130,7 +156,7 @@ class Rewriter:
         database = self._database
         if database.size_bytes <= _SMALL_BYTES:
             self._end("")
-        elif lacking := self._space.lacks_for_copy(database.used_bytes):
+        elif lacking := self._lacking_bytes():
             self._end(f"the copy needs {-(-lacking // MiB)} MiB more; free some space")
         else:
             try:
@@ -178,8 +204,11 @@ class Rewriter:
         rewrites = self._rewrites
         rewrites.end(self._now_ms, failed=bool(failure))
         self._unused_ms = None
+        self._retry_ms = self._now_ms + _RETRY_MS
         self.measure()
         if failure:
             delay_ms = min(_RETRY_MS << min(rewrites.failures - 1, 16), _RETRY_MS_MAX)
             self._retry_ms = self._now_ms + delay_ms
-            self._notices.append(f"the database was not rewritten: {failure}")
+            self._keyspace.ledger.notices.append(
+                f"the database was not rewritten: {failure}"
+            )
