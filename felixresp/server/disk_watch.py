@@ -34,6 +34,7 @@ class DiskWatch:
         has_changed = not space.full or exhausted != space.exhausted
         space.full, space.exhausted = True, exhausted
         space.only_deletions = exhausted and store.takes_deletions()
+        space.room_for_jobs = store.room_for_jobs()
         if has_changed or now_ms >= self._reason_due_ms:
             self._reason_due_ms = now_ms + _REASON_MS
             reason = store.write_error()

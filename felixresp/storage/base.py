@@ -230,7 +230,11 @@ class Store(Protocol):
         ...
 
     def has_reserve(self) -> bool:
-        """Tell whether a store that refuses new data has room for running jobs."""
+        """Tell whether a store that refuses new data has its whole reserve."""
+        ...
+
+    def room_for_jobs(self) -> int:
+        """Return the bytes that such a store's journal takes from jobs that finish."""
         ...
 
     def write_error(self) -> str:

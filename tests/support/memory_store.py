@@ -112,6 +112,9 @@ class MemoryStore:
     def has_reserve(self) -> bool:
         return False
 
+    def room_for_jobs(self) -> int:
+        return 0
+
     def write_error(self) -> str:
         return ""
 

@@ -20,7 +20,7 @@ from typing import Final
 from felixresp.config import MiB
 from felixresp.storage.local.disk_space import DiskSpace
 from felixresp.storage.local.lmdb_file import CheckpointFile
-from felixresp.storage.local.segments import JournalWriter, Preallocator
+from felixresp.storage.local.segments import READY_MIN, JournalWriter, Preallocator
 
 # The journal does not lend half a segment, as it may never get that back. With only a
 # quarter left it takes nothing but deletions, and lends all that those do not need.
@@ -30,6 +30,7 @@ _LAST_BYTES: Final = 64 * 1024  # Half of it is for claim expiries and the like.
 # A quarter of what was lent stays free, and at least 1 MiB, for the checkpoint after a
 # large deletion.
 _WITHHELD_PART: Final = 4
+_GROWTH: Final = 4  # A write may take twice its size in pages, and that in the reserve.
 _PROBE_BYTES: Final = 256 * 1024
 
 
@@ -138,6 +139,22 @@ class FullDisk:
         """The space that the journal has, or may take."""
         free_bytes = max(self._space.free_bytes() - self._withheld_bytes, 0)
         return max(self._writer.remaining_bytes, 0) + free_bytes
+
+    def room_for_jobs(self, tail_bytes: int) -> int:
+        """The bytes that the journal takes from jobs that finish.
+
+        Half a segment stays for acks and deletions. And the data grows by no more than
+        the spare segments can lend, so that a checkpoint of deletions still fits.
+        """
+        space, preallocator = self._space, self._preallocator
+        room_bytes = self._room_bytes() + preallocator.ready_bytes
+        room_bytes -= space.segment_bytes // _KEPT_PART
+        if self.failures and preallocator.ready:  # The last one is yet to be lent.
+            room_bytes -= space.segment_bytes
+            if self.failures > 1:  # Another program took the probe: nothing is stored.
+                return room_bytes
+        spare_bytes = READY_MIN * space.segment_bytes - space.grown_bytes(tail_bytes)
+        return min(room_bytes, spare_bytes // _GROWTH)
 
     def find_room_for_deletions(self) -> bool:
         if self._preallocator.ready:
