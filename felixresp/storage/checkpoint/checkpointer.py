@@ -304,6 +304,10 @@ class Checkpointer:
         if self.tail_bytes:
             self._due_ms = self._now_ms
 
+    def request(self) -> None:
+        """Have a checkpoint begin as soon as every change is submitted."""
+        self._requested = True
+
     def ask(self) -> None:
         """Request a checkpoint: now, or after the running one, copy or hold."""
         if self._checkpoint is None and not (self.postponed or self.held):

@@ -5,19 +5,17 @@ Tests inject faults by giving the store their own Disk.
 
 from __future__ import annotations
 
-import errno
 import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 from felixresp.storage.base import Locked, StoreError
+from felixresp.storage.local.file_errors import NO_SPACE, next_step
 from felixresp.system import files
 from felixresp.system.processes import is_running
 
 _LOCK = "lock"
-# Out of space: a full disk, the user's quota, or the process's file size limit.
-_NO_SPACE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 class Disk:
@@ -67,7 +65,7 @@ class Disk:
 
 def is_full(error: OSError) -> bool:
     """Tell whether the error means "out of space", which may pass, and no I/O fault."""
-    return error.errno in _NO_SPACE
+    return error.errno in NO_SPACE
 
 
 def used_bytes(folder: Path) -> int:
@@ -100,7 +98,7 @@ class Lock:
             raise Locked(msg) from None
         except OSError as exc:
             self.release()
-            msg = f"cannot write in {directory}: {exc.strerror}; pass another --dir"
+            msg = f"cannot write in {directory}: {exc.strerror}; {next_step(directory, exc)}"
             raise StoreError(msg) from None
 
     def _write_pid(self) -> None:

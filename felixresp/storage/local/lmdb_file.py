@@ -7,6 +7,7 @@ reusable.
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -33,6 +34,7 @@ from felixresp.storage.local.damage.advice import advise_repair, with_repair
 from felixresp.storage.local.damage.crash_report import CrashReport
 from felixresp.storage.local.damage.structure import check_structure, damaged, not_ours
 from felixresp.storage.local.disk import Disk, is_full
+from felixresp.storage.local.file_errors import NO_SPACE, next_step
 from felixresp.storage.local.lmdb_copy import Copy, freed_later, remove_copies
 from felixresp.storage.local.lmdb_rollback import is_save_point, roll_back
 from felixresp.storage.local.lmdb_tables import ENGINE, PAYLOADS, SLICES, STATE
@@ -44,7 +46,6 @@ _FOLDER = "lmdb"
 _MAP_BYTES = 2**40  # An upper limit; the file grows as needed.
 _MAP_BYTES_MIN = 64 * MiB
 _LOCK_BYTES = 8192  # The lock file's size with LMDB's default number of readers.
-_NEXT_STEP = "free some space, or pass another --dir"
 _NAMES = (*image.NAMES, SLICES)
 
 # LMDB's errors for a file that is foreign, damaged, or holds other records.
@@ -133,10 +134,6 @@ def pad_file(database: Path, full_bytes: int) -> None:
         os.truncate(database, full_bytes)
 
 
-def _explain(error: Exception, next_step: str) -> str:
-    return describe_error(error) if lacks_memory(error) else f"{error}; {next_step}"
-
-
 class CheckpointFile:
     """The LMDB database. Raises StoreError if it cannot be opened."""
 
@@ -183,9 +180,26 @@ class CheckpointFile:
         except _DAMAGED as exc:
             raise damaged(self._file, str(exc)) from None
         except (lmdb.Error, OSError) as exc:
-            msg = f"cannot open {self._path}: {_explain(exc, _NEXT_STEP)}"
+            cause = self._cause_of(exc)
+            msg = f"cannot open {self._path}: {describe_error(cause)}"
+            if isinstance(cause, OSError) and not lacks_memory(cause):
+                msg += f"; {next_step(self._directory, cause)}"
             raise StoreError(msg) from None
         self._is_open = True
+
+    def _cause_of(self, error: Exception) -> Exception:
+        """LMDB's errors have no errno, and it calls a partial write an I/O error."""
+        if not isinstance(error, lmdb.Error):
+            return error
+        for code in (errno.EIO, errno.EACCES, errno.EROFS, *NO_SPACE):
+            if os.strerror(code) in str(error):
+                is_partial = (
+                    code == errno.EIO and self._disk.free_bytes(self._file.parent) < MiB
+                )
+                cause = errno.ENOSPC if is_partial else code
+                file = str(self._file) if code == errno.EACCES else None
+                return OSError(cause, os.strerror(cause), file)
+        return error
 
     def _check_and_open(self) -> None:
         _preallocate_lock(self._path)
@@ -226,6 +240,8 @@ class CheckpointFile:
 
         Must not be called during a read.
         """
+        if self._is_deleted:
+            return
         with self._writing:  # The failed thread may still be cleaning up.
             self._env.close()
             self._open_file()
@@ -239,11 +255,16 @@ class CheckpointFile:
 
         Does nothing while a long-running reader is open. Raises StoreError.
         """
-        if self._readers:
+        if self._readers or self._is_deleted:
             return
         with self._writing:
             self._env.close()
             self._open_file()
+
+    @property
+    def _is_deleted(self) -> bool:
+        """Then it must stay open: closing it would lose the data."""
+        return not os.path.lexists(self._file)
 
     @property
     def has_readers(self) -> bool:
@@ -288,6 +309,8 @@ class CheckpointFile:
         try:
             return begin(buffers=buffers)
         except lmdb.PanicError:
+            if self._is_deleted:
+                raise
             self.renew()
             return self._begin(buffers=buffers)
 
@@ -508,6 +531,12 @@ class CheckpointFile:
         """Write all of the block's records, or none. Raises WriteFailed."""
         if self._refusal:
             raise WriteFailed(self._refusal)
+        if self._is_deleted:
+            msg = (
+                f"{self._file} was deleted or moved; put it back, or save the data with"
+                " felixresp copy before this server stops"
+            )
+            raise WriteFailed(msg)
         try:
             with self._writing:
                 if not self._name_is_durable:
@@ -521,7 +550,8 @@ class CheckpointFile:
                     yield rows
                     rows.commit()
         except Exception as exc:
-            failure = WriteFailed(f"cannot write {self._file}: {describe_error(exc)}")
+            why = describe_error(self._cause_of(exc))
+            failure = WriteFailed(f"cannot write {self._file}: {why}")
             # py-lmdb reports some damage as the cause of a SystemError.
             cause = exc.__cause__ if isinstance(exc, SystemError) else exc
             if isinstance(cause, _DAMAGED):
@@ -529,7 +559,7 @@ class CheckpointFile:
                 failure.next_step = ""
             elif lacks_memory(exc):
                 failure.next_step = ""
-            else:  # LMDB reports a partial write as an I/O error.
+            else:  # Under a quota, a partial write still looks like an I/O error.
                 failure.lacks_space = isinstance(exc, (lmdb.Error, OSError))
             raise failure from exc
         with suppress(lmdb.Error, OSError):

@@ -21,10 +21,11 @@ from typing import Final, NamedTuple
 
 from felixresp.engine.slots import SLOT_COUNT
 from felixresp.shard_map import Process, Shard, even_shards
-from felixresp.storage.base import Corrupt, Misplaced, StoreError, Unfinished
+from felixresp.storage.base import Corrupt, Misplaced, Unfinished
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
 from felixresp.storage.local.damage import advice
 from felixresp.storage.local.disk import Disk, Lock, lock_holder
+from felixresp.storage.local.file_errors import unusable
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.shards.shard_contents import check_contents, opened
 from felixresp.storage.local.shards.shard_identity import (
@@ -89,6 +90,8 @@ def read_map(directory: Path) -> MapFile:
         found = json.loads(path.read_bytes())
         refuse_unknown(found["format"], _FORMAT, str(path))
         shards = [Shard(*map(int, row)) for row in found["shards"]]  # type: ignore[arg-type]
+    except PermissionError as error:
+        raise unusable(directory, error) from None
     except (OSError, ValueError, LookupError, TypeError) as error:
         msg = f"cannot read {path}: {error}; put the file back or restore a backup"
         raise Corrupt(advice.with_repair(msg, directory)) from None
@@ -142,8 +145,7 @@ def check_folder(directory: Path, found: MapFile, shard: Shard) -> None:
             (folder / START_EMPTY).unlink()
         require_identity(folder, found.identity(shard), directory / MAP_FILE)
     except OSError as error:
-        msg = f"cannot use {folder}: {error.strerror}"
-        raise StoreError(msg) from None
+        raise unusable(directory, error) from None
 
 
 def finish_map_change(directory: Path) -> MapFile:
@@ -261,8 +263,7 @@ class ShardFile:
             # It may have to load all data, and systemd's watchdog needs the loop.
             await asyncio.to_thread(finish_map_change, directory)
         except OSError as error:
-            msg = f"cannot use {error.filename or directory}: {error.strerror}"
-            raise StoreError(msg) from None
+            raise unusable(directory, error) from None
 
     async def mark_unfinished(self, *, unfinished: bool) -> None:
         if unfinished:

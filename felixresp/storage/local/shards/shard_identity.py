@@ -12,6 +12,7 @@ from felixresp.storage.base import Misplaced
 from felixresp.storage.formats.frames import segment_numbers
 from felixresp.storage.local.damage.advice import with_repair
 from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.file_errors import unusable
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.system.files import fsync
 
@@ -36,6 +37,8 @@ def read_identity(folder: Path) -> Identity | None:
         return Identity(str(found["store"]), *numbers, bool(found["narrowed"]))  # type: ignore[call-arg, arg-type]
     except (FileNotFoundError, NotADirectoryError):
         return None
+    except PermissionError as error:
+        raise unusable(folder, error) from None
     except (OSError, ValueError, LookupError, TypeError) as error:
         msg = f"cannot read {path}: {error}; put the file back or restore a backup"
         raise Misplaced(with_repair(msg, folder)) from None
