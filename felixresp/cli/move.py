@@ -13,11 +13,10 @@ from felixresp.cli.offline_store import (
     fill,
     has_data,
     open_store,
-    open_target,
-    require_empty,
     run_with_stores,
 )
 from felixresp.cli.shards import transfer
+from felixresp.cli.target import filling_one
 from felixresp.commands.error_texts import escaped
 from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.filling import checkpoint
@@ -49,12 +48,10 @@ async def _move(source: str, target: str, store_allow: str) -> str:
     except Sharded:
         return _summary(*await transfer.move(source, target, store_allow))
     with closing(old):
-        new, new_keys = open_target(target, store_allow)
-        with closing(new):
-            if not has_data(old_keys):
-                msg = f"{old.place} has no data"
-                raise StoreError(msg)
-            require_empty(new, new_keys)  # Before the source's checkpoint takes time.
+        if not has_data(old_keys):
+            msg = f"{old.place} has no data"
+            raise StoreError(msg)
+        with filling_one(target, store_allow) as (new, new_keys):
             checkpoint(old)
             with old.image.reader() as records:
                 fill(new, new_keys, records, old_keys.ledger.next_number)

@@ -11,7 +11,7 @@ from felixresp.cli.failures import fail, warn
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.shard_map import Shard
-from felixresp.storage.base import Sharded, StoreError, TakenOver
+from felixresp.storage.base import StoreError, TakenOver, TargetCheck
 from felixresp.storage.checkpoint.image import Reader
 from felixresp.storage.checkpoint.missing_payloads import describe_missing
 from felixresp.storage.filling import checkpoint, fill_store
@@ -31,7 +31,7 @@ def add_store_allow(parser: ArgumentParser) -> None:
         default="",
         metavar="NAMES",
         help="accept a PostgreSQL server on which these durability settings are off,"
-        " separated by spaces, e.g. synchronous_standby_names;"
+        " or a proxy; separated by spaces, e.g. 'synchronous_standby_names proxy';"
         " see docs/reference/operations/failover.md",
     )
 
@@ -50,24 +50,13 @@ def settings_for(location: str, store_allow: str) -> Settings:
     return Settings(**{setting: location, "store_allow": store_allow})
 
 
-def open_target(location: str, store_allow: str) -> tuple[CheckpointedStore, Keyspace]:
-    """Open a store for the data of a single shard."""
-    try:
-        return open_store(location, store_allow)
-    except Sharded:
-        msg = (
-            "the target has several shards, and the data has one: name a new store,"
-            " and split it afterwards with felixresp shards grow"
-        )
-        raise StoreError(msg) from None
-
-
 def open_store(
     location: str,
     store_allow: str,
     shard: Shard | None = None,
     *,
     must_exist: bool = False,
+    check_target: TargetCheck | None = None,
 ) -> tuple[CheckpointedStore, Keyspace]:
     """Without a ``shard``, raises Sharded where there are several."""
     if must_exist and not is_url(location) and not Path(location).is_dir():
@@ -75,6 +64,7 @@ def open_store(
         raise StoreError(msg)
     settings = settings_for(location, store_allow)
     store, keyspace = choose_store(settings, shard), Keyspace(settings)
+    store.check_target = check_target
     try:
         store.open(keyspace)
     except TakenOver as running:
@@ -93,18 +83,11 @@ def has_data(keys: Keyspace) -> bool:
     )
 
 
-def require_empty(store: CheckpointedStore, keys: Keyspace) -> None:
-    if has_data(keys):
-        msg = f"{store.place} has data already: name an empty store"
-        raise StoreError(msg)
-
-
 def fill(
     store: CheckpointedStore, keys: Keyspace, records: Reader, next_number: int
 ) -> None:
     """Write ``records`` to an empty store. All their numbers are below
     ``next_number``."""
-    require_empty(store, keys)
     # Keys deleted from the target may have had the same numbers as the new keys, so
     # their leftover records must be purged first.
     keys.ledger.know_number(next_number - 1)

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 from collections.abc import Sequence
-from contextlib import closing
 from pathlib import Path
 
 from felixresp.cli.failures import Parser
 from felixresp.cli.offline_store import (
     add_target_arguments,
     fill,
-    open_target,
     run_with_stores,
 )
 from felixresp.cli.shards import transfer
-from felixresp.storage.checkpoint.backup_file import BackupFile
+from felixresp.cli.target import filling_one
+from felixresp.storage.checkpoint.backup_file import BackupFile, check_head
 from felixresp.system.support import require_posix
 
 _DESCRIPTION = (
@@ -41,8 +40,8 @@ def run(argv: Sequence[str]) -> int:
 async def _restore(path: Path, target: str, store_allow: str) -> str:
     if path.is_dir():
         return f"restored {path} to {await transfer.restore(path, target, store_allow)}"
-    backup = BackupFile(path)
-    store, keys = open_target(target, store_allow)
-    with closing(store):
+    check_head(path)  # A mistyped name leaves the target alone.
+    with filling_one(target, store_allow) as (store, keys):
+        backup = BackupFile(path)
         fill(store, keys, backup.reader(), backup.next_number)
     return f"restored {path} to {store.place}"

@@ -7,7 +7,7 @@ Changes in a batch are absolute and replayable. ``submit`` may complete within t
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
@@ -36,13 +36,36 @@ class Sharded(StoreError):
 
 
 class Unfinished(StoreError):
-    """Only some shards of the store were filled."""
+    """A restore or move has not filled all of the store."""
 
-    def __init__(self, place: str, remedy: str) -> None:
+    def __init__(self, place: str, emptying: str) -> None:
         super().__init__(
             f"a restore or move into {place} has not finished; if it no longer runs,"
-            f" {remedy} and run it again"
+            f" run it again; to start without its data, {emptying}"
         )
+
+
+class RestoreMarker(Protocol):
+    """Keeps servers off a store from the start of a restore or move until it succeeds.
+
+    It has the number of each shard's last commit, if there was one. Tools make no
+    commits, so data with another number is not theirs. All methods raise StoreError.
+    """
+
+    removal: str  # How an operator removes it.
+
+    def read(self) -> dict[int, int] | None: ...
+
+    def write(self, commits: Mapping[int, int]) -> None: ...
+
+    def remove(self) -> None: ...
+
+    def close(self) -> None: ...
+
+
+# Gets a target's data and its last commit before anything is written. May raise
+# StoreError.
+TargetCheck = Callable[[Keyspace, int], None]
 
 
 class Misplaced(StoreError):

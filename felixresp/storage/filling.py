@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 from felixresp.config import Settings
 from felixresp.engine.collections.list_value import ListValue, lose_chunk
@@ -39,10 +40,8 @@ def fill_store(
     """Copy the records into an open store, and return what they lack. The store is
     then only good for closing. Raises StoreError."""
     reader = _IntactReader(source)
-    try:
+    with writing():
         store.image.fill(reader)
-    except WriteFailed as failure:
-        raise StoreError(str(failure)) from None
     checkpoint(store)
     if missing := reader.inventory.missing():
         store.close()
@@ -51,6 +50,18 @@ def fill_store(
         keyspace.take()  # The checkpoint stores them.
         checkpoint(store)
     return missing
+
+
+@contextmanager
+def writing() -> Iterator[None]:
+    """Raise a failed write of a tool as StoreError."""
+    try:
+        yield
+    except WriteFailed as failure:
+        msg = str(failure)
+        if failure.lacks_space:
+            msg += "; give the target more space, and run this again"
+        raise StoreError(msg) from None
 
 
 def checkpoint(store: CheckpointedStore) -> None:

@@ -10,13 +10,22 @@ from typing import TYPE_CHECKING, Protocol
 from felixresp.config import Settings
 from felixresp.redaction import has_misplaced_password
 from felixresp.shard_map import Shard
-from felixresp.storage.base import Sharded, Store, StoreError
+from felixresp.storage.base import (
+    RestoreMarker,
+    Sharded,
+    Store,
+    StoreError,
+    TargetCheck,
+)
 from felixresp.storage.checkpoint.checkpoint import Image
+from felixresp.storage.local.disk import Disk, Lock
+from felixresp.storage.local.restore_marker import MarkerFile
 from felixresp.storage.local.shards.shard_file import (
     ShardFile,
     check_folder,
     check_unmapped,
     has_map,
+    has_own_data,
     read_map,
     shard_directory,
 )
@@ -39,6 +48,8 @@ _MISTYPED = (
 
 class CheckpointedStore(Store, Protocol):
     """A store that outlives the process."""
+
+    check_target: TargetCheck | None  # With one, it opens although it is unfinished.
 
     @property
     def image(self) -> Image:
@@ -76,6 +87,25 @@ def open_map(settings: Settings) -> StoredMap:
     from felixresp.storage.postgresql.shards.shard_table import ShardTable  # noqa: PLC0415
 
     return ShardTable(address.of_shard(0), settings.node_name, settings.extra_lease_s)
+
+
+def open_marker(settings: Settings) -> RestoreMarker:
+    """Return the marker of ``store``, or else ``dir``. A directory without a store gets
+    it before any other file. Raises StoreError."""
+    if settings.store:
+        address = postgresql_address(settings)
+        from felixresp.storage.postgresql.restore_marker import MarkerRow  # noqa: PLC0415
+
+        return MarkerRow(address)
+    directory = _directory(settings)
+    marker, lock = MarkerFile(directory), Lock(directory, Disk())
+    try:
+        if not (has_map(directory) or has_own_data(directory)):
+            check_unmapped(directory)
+            marker.write({})
+    finally:
+        lock.release()
+    return marker
 
 
 def _folder(settings: Settings, shard: Shard | None) -> Path:

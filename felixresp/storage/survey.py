@@ -84,14 +84,9 @@ class StoredMap(Protocol):
     place: str  # For messages.
     secret: str  # Known after ``create``.
 
-    async def create(self, count: int) -> None:
+    async def create(self, count: int, *, is_target: bool = False) -> None:
         """Give an empty store ``count`` shards, and one with data a single shard. An
-        existing map stays."""
-        ...
-
-    async def mark_unfinished(self, *, unfinished: bool) -> None:
-        """While a tool fills the shards, and for good if it fails, ``create`` raises
-        Unfinished."""
+        existing map stays. Only the target of a restore or move may be unfinished."""
         ...
 
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:

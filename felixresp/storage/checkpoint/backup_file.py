@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from struct import Struct
 from typing import BinaryIO, NamedTuple
@@ -129,6 +130,31 @@ class _Record(NamedTuple):
     data: bytes
 
 
+@contextmanager
+def _open_backup(path: Path) -> Iterator[BinaryIO]:
+    """Yield the file, behind its head. Raises StoreError."""
+    try:
+        with path.open("rb") as file:
+            if not file.seekable():
+                msg = f"{path} is a pipe: save the backup to a file, and name that"
+                raise StoreError(msg)
+            head = file.read(_HEAD.size)
+            if len(head) < _HEAD.size or not head.startswith(_MAGIC):
+                msg = f"{path} is no backup of felixresp"
+                raise StoreError(msg)
+            refuse_unknown(head[-1], VERSION, str(path))
+            yield file
+    except OSError as error:
+        msg = f"cannot read {path}: {error.strerror}"
+        raise StoreError(msg) from None
+
+
+def check_head(path: Path) -> None:
+    """Raise StoreError unless the file begins as a backup does."""
+    with _open_backup(path):
+        pass
+
+
 class BackupFile:
     """A verified backup. Raises StoreError if unreadable, foreign or damaged."""
 
@@ -137,15 +163,8 @@ class BackupFile:
         self._table_offsets: dict[str, int] = {}  # File offset of each table.
         self.next_number = 0  # The lowest number that no record uses.
         self.missing: list[MissingPayload] = []
-        try:
-            with path.open("rb") as file:
-                if not file.seekable():
-                    msg = f"{path} is a pipe: save the backup to a file, and name that"
-                    raise StoreError(msg)
-                self._check(file)
-        except OSError as error:
-            msg = f"cannot read {path}: {error.strerror}"
-            raise StoreError(msg) from None
+        with _open_backup(path) as file:
+            self._check(file)
 
     def reader(self) -> Reader:
         """Return a reader of all records, like a database's."""
@@ -163,11 +182,6 @@ class BackupFile:
                     yield record.key, record.data
 
     def _check(self, file: BinaryIO) -> None:
-        head = file.read(_HEAD.size)
-        if len(head) < _HEAD.size or not head.startswith(_MAGIC):
-            msg = f"{self._path} is no backup of felixresp"
-            raise StoreError(msg)
-        refuse_unknown(head[-1], VERSION, str(self._path))
         count, inventory, tables = 0, PayloadInventory(), set()
         for record in self._records(file, ""):
             count += 1

@@ -74,6 +74,10 @@ class Image(Protocol):
         """Copy another database's records into this empty one. Raises WriteFailed."""
         ...
 
+    def clear(self) -> None:
+        """Delete all records but the state. Raises WriteFailed."""
+        ...
+
     def renew(self) -> None:
         """Reopen whatever a failed write left unusable. Raises StoreError."""
         ...

@@ -98,7 +98,8 @@ class Lock:
             raise Locked(msg) from None
         except OSError as exc:
             self.release()
-            msg = f"cannot write in {directory}: {exc.strerror}; {next_step(directory, exc)}"
+            advice = next_step(directory, exc)
+            msg = f"cannot write in {directory}: {exc.strerror}; {advice}"
             raise StoreError(msg) from None
 
     def _write_pid(self) -> None:

@@ -526,6 +526,11 @@ class CheckpointFile:
         with self._writer(lambda: None) as rows:
             image.copy(reader, rows)
 
+    def clear(self) -> None:
+        """Delete all records but the state. Raises WriteFailed."""
+        with self._writer(lambda: None) as rows:
+            rows.clear()
+
     @contextmanager
     def _writer(self, pause: Pause) -> Iterator[RowWriter]:
         """Write all of the block's records, or none. Raises WriteFailed."""

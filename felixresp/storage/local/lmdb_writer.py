@@ -165,6 +165,11 @@ class RowWriter:
             self._delete_slices(key, payload)
         self._count()
 
+    def clear(self) -> None:
+        for name, db in self._dbs.items():
+            if name != "state":
+                self._txn.drop(db, delete=False)
+
     def mark_garbage(self, prefix: bytes) -> None:
         """Queue all records of this stream or group for incremental deletion."""
         self.put("garbage", prefix, bytes((records.RECORD_VERSION,)))

@@ -21,12 +21,13 @@ from typing import Final, NamedTuple
 
 from felixresp.engine.slots import SLOT_COUNT
 from felixresp.shard_map import Process, Shard, even_shards
-from felixresp.storage.base import Corrupt, Misplaced, Unfinished
+from felixresp.storage.base import Corrupt, Misplaced
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
 from felixresp.storage.local.damage import advice
 from felixresp.storage.local.disk import Disk, Lock, lock_holder
 from felixresp.storage.local.file_errors import unusable
 from felixresp.storage.local.lmdb_file import database_path
+from felixresp.storage.local.restore_marker import refuse_unfinished
 from felixresp.storage.local.shards.shard_contents import check_contents, opened
 from felixresp.storage.local.shards.shard_identity import (
     START_EMPTY,
@@ -45,7 +46,6 @@ NEW_FOLDER: Final = "unfinished"  # A file that marks a folder as not in the map
 # Pending changes: the folders are new, are those of release 0.3.0, or have been split.
 CREATE, ADOPT, SPLIT = "create", "adopt", "split"
 _REPORTS_FILE: Final = "shard-reports.json"
-_UNFINISHED: Final = "shards-unfinished"
 _FORMAT: Final = 1
 _FOLDER: Final = advice.SHARD_FOLDER
 _BARRIER: Final = "This directory has several shards: start felixresp with --shards.\n"
@@ -174,11 +174,6 @@ def refuse_unmapped_folders(directory: Path, found: MapFile) -> None:
             raise Misplaced(msg)
 
 
-def refuse_unfinished(directory: Path) -> None:
-    if (directory / _UNFINISHED).exists():
-        raise Unfinished(str(directory), "empty the directory")
-
-
 def _narrow(directory: Path, found: MapFile) -> None:
     for shard in found.shards:
         folder, new = shard_folder(directory, shard.id), found.identity(shard)
@@ -247,10 +242,11 @@ class ShardFile:
         self._shards: Sequence[Shard] = ()
         self._here: Machine | None = None
 
-    async def create(self, count: int) -> None:
+    async def create(self, count: int, *, is_target: bool = False) -> None:
         directory = self._directory
         self._lock = Lock(directory, Disk())
-        refuse_unfinished(directory)
+        if not is_target:
+            refuse_unfinished(directory)
         try:
             if not has_map(directory):
                 check_unmapped(directory)
@@ -264,13 +260,6 @@ class ShardFile:
             await asyncio.to_thread(finish_map_change, directory)
         except OSError as error:
             raise unusable(directory, error) from None
-
-    async def mark_unfinished(self, *, unfinished: bool) -> None:
-        if unfinished:
-            (self._directory / _UNFINISHED).touch()
-        else:
-            (self._directory / _UNFINISHED).unlink()
-        Disk().sync_directory(self._directory)
 
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:  # noqa: ARG002
         self._here = Machine("", port)

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from felixresp.shard_map import Shard, even_shards
 from felixresp.storage.base import Corrupt, Misplaced
+from felixresp.storage.local.restore_marker import refuse_unfinished
 from felixresp.storage.local.shards import shard_file
 from felixresp.storage.local.shards.shard_file import MAP_FILE, NEW_FOLDER, MapFile
 from felixresp.storage.local.shards.shard_identity import (
@@ -34,7 +35,7 @@ class Layout(NamedTuple):
 
 def find_layout(directory: Path) -> Layout:
     """Return the folders with data, and how to mend the files. Raises StoreError."""
-    shard_file.refuse_unfinished(directory)
+    refuse_unfinished(directory)
     used = shard_file.used_folders(directory)
     if not shard_file.has_map(directory) and (
         shard_file.has_own_data(directory) or not used

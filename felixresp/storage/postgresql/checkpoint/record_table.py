@@ -243,6 +243,18 @@ class RecordTable(Records):
             image.copy(reader, writer)
             writer.run(_FILLED)
 
+    def clear(self) -> None:
+        """Delete all records but the state. Raises WriteFailed."""
+        with self._writer(self._epoch(), lambda: None) as writer:
+            for name in image.NAMES:
+                span = [name], [b""], [end_of(b"")]
+                while (
+                    name != "state"
+                    and writer.run(_SWEEP, *span, _WRITE_ROWS) != "DELETE 0"
+                ):
+                    pass
+            writer.run(_FILLED)
+
     @contextmanager
     def _writer(self, epoch: int, pause: Callable[[], None]) -> Iterator[_Writer]:
         """A writer in a transaction that commits at the end. Raises WriteFailed."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 _CLASS: Final = int.from_bytes(b"flxs")
-# In the map's database: only one grow runs.
+# In the map's database: only one grow, restore or move runs.
 GROWING: Final = f"{_CLASS}, -1"
 # In the map's database: ``split_to`` and ``cloned`` count.
 SPLITTING: Final = f"{_CLASS}, -2"
