@@ -15,7 +15,7 @@ from felixresp.cli.target import Target
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.shard_map import Shard, key_slot
 from felixresp.storage.base import Sharded, StoreError
-from felixresp.storage.checkpoint.backup_file import BackupFile
+from felixresp.storage.checkpoint.backup_file import BackupFile, check_head
 from felixresp.storage.checkpoint.backup_folder import read_index
 from felixresp.storage.filling import checkpoint
 from felixresp.storage.local.shards.shard_file import shard_directory
@@ -28,6 +28,8 @@ from felixresp.storage.survey import StoredMap
 async def restore(folder: Path, location: str, store_allow: str) -> str:
     """Returns where the data is now."""
     files = read_index(folder)
+    for path in files:
+        check_head(path)
     async with _filling(location, store_allow, len(files)) as (target, shards):
         backups = [BackupFile(path) for path in files]
         for shard, backup in zip(shards, backups, strict=True):

@@ -85,3 +85,7 @@ class PostgresHarness(StoreHarness):
         self.durable.clear()
         self._make_store()
         return self.open()
+
+
+def backend_pid(link: Link) -> int:
+    return link._connection.get_server_pid()

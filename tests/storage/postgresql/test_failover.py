@@ -14,7 +14,7 @@ from felixresp.storage.postgresql.failover import Election, Progress
 from felixresp.storage.postgresql.schema import make_tables
 from felixresp.storage.shared import Primary
 from tests.server.running import WAIT_S
-from tests.storage.postgresql.harness import on_link
+from tests.storage.postgresql.harness import backend_pid, on_link
 from tests.support.postgresql import Postgres
 from tests.support.server_process import HOST
 
@@ -173,7 +173,7 @@ def test_a_server_that_has_not_joined_yet_is_an_orphan_only_later(url: str) -> N
             await own.terminate_orphans(link, 3600)
             assert await starting.fetch("select 1")
 
-            query = "select from pg_stat_activity where pid = $1", starting.backend_pid
+            query = "select from pg_stat_activity where pid = $1", backend_pid(starting)
             async with asyncio.timeout(WAIT_S):
                 while await link.fetch(*query):
                     await own.terminate_orphans(link, 0)

@@ -84,19 +84,13 @@ def test_commits_are_synchronous_whatever_the_server_is_set_to(
     assert (usual, allowed) == ("on", "off")
 
 
-@pytest.mark.parametrize(
-    ("major", "process", "words"),
-    [(14, 1, "is older than PostgreSQL 15"), (15, 2, "is a connection pooler")],
-)
-def test_what_cannot_keep_the_promise_is_always_refused(
-    major: int, process: int, words: str
-) -> None:
+def test_an_old_version_is_always_refused() -> None:
     async def fetch(*_: object) -> Any:
-        return [("server_version_num", f"{major}0003"), ("pid", "1")]
+        return [("server_version_num", "140003")]
 
-    connection = SimpleNamespace(backend_pid=process, fetch=fetch)
+    connection = SimpleNamespace(fetch=fetch)
 
-    with pytest.raises(StoreError, match=words):
+    with pytest.raises(StoreError, match="is older than PostgreSQL 15"):
         asyncio.run(Address("postgresql://host/jobs", ALLOWED).check(connection))
 
 

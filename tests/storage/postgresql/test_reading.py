@@ -11,7 +11,7 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.postgresql.checkpoint import record_table
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHarness
+from tests.storage.postgresql.harness import PostgresHarness, backend_pid
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import DISCONNECT_OTHERS, Postgres, execute
 from tests.support.waiting import until
@@ -70,7 +70,7 @@ def test_reads_reconnect_when_the_heartbeat_had_to(database: str) -> None:
     harness = PostgresHarness(database, small())
     stream, cold = leave_memory(harness)
     before, generation = (
-        harness.store.image.reads.backend_pid,
+        backend_pid(harness.store.image.reads),
         harness.store._links.generation,
     )
     execute(database, f"{DISCONNECT_OTHERS} and pid <> {before}")
@@ -78,7 +78,7 @@ def test_reads_reconnect_when_the_heartbeat_had_to(database: str) -> None:
 
     harness.store.read(stream, cold)
 
-    assert harness.store.image.reads.backend_pid != before
+    assert backend_pid(harness.store.image.reads) != before
     harness.close()
 
 

@@ -11,7 +11,7 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql import setting_table
 from felixresp.storage.shared import SharedSettings
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHarness
+from tests.storage.postgresql.harness import PostgresHarness, backend_pid
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import Postgres, query
 from tests.support.waiting import WAIT_S, until
@@ -35,7 +35,7 @@ def test_a_statement_that_arrives_after_it_was_undone_changes_nothing(
         harness.store._links._may_terminate = False
         harness.open()
         assert harness.store.load_settings() == {}
-        pid = harness.store._setting_table._link.backend_pid
+        pid = backend_pid(harness.store._setting_table._link)
 
         with pytest.raises(StoreError, match="does not answer"):
             harness.store.save_settings({b"late": SharedSettings(b"1", b"2")})

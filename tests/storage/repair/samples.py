@@ -136,6 +136,7 @@ class Contents:
     places: dict[bytes, bytes] = field(default_factory=dict)  # Each job's key.
     # By key, group and job.
     states: dict[tuple[bytes, bytes, bytes], bytes] = field(default_factory=dict)
+    ids: dict[bytes, int] = field(default_factory=dict)  # Or tickets.
     dues: dict[bytes, int] = field(default_factory=dict)
     values: dict[bytes, Any] = field(default_factory=dict)
 
@@ -188,12 +189,13 @@ def _drain(store: StoreHarness, group: Group) -> None:
 def _read_stream(stream: Stream, found: Contents) -> None:
     for id_, entry in zip(*stream.read_after(0, 10**6, 2**30), strict=True):
         job = decode_fields(entry)[1]
-        found.places[job] = stream.key
+        found.places[job], found.ids[job] = stream.key, id_
         for name, group in stream.groups.items():
             found.states[stream.key, name, job] = job_state(group, id_)
     for waiting in stream.schedule.between(0, MAX_ID, 10**6) if stream.schedule else ():
         job = decode_fields(waiting.entry)[1]
         found.places[job], found.dues[job] = stream.key, waiting.due_ms
+        found.ids[job] = waiting.ticket
     for group in stream.groups.values():
         assert group.passed == stream.count_until(group.head)
     own = {name: group.own_settings for name, group in stream.groups.items()}
@@ -205,27 +207,6 @@ def repair(directory: Path) -> str:
     with prepared(directory) as ready:
         ready.install()
         return "\n".join(ready.lines())
-
-
-def check(before: Contents, after: Contents, report: str) -> None:
-    """No job was finished by the repair, and each loss is named."""
-    if not any(kind in report for kind in ("dropped:", "rebuilt:", "repeated:")):
-        assert after == before, report
-    for job, state in before.states.items():
-        assert state == b"finished" or after.states.get(job) != b"finished", (
-            job,
-            report,
-        )
-    dropped = "\n".join(
-        line for line in report.split("\n") if line.startswith("dropped")
-    )
-    if not any(
-        text in dropped for text in ("the commits", "unreadable keys", "all that")
-    ):
-        for job in before.places.keys() - after.places.keys():
-            assert (
-                f"'{before.places[job].decode()}'" in dropped or "recovered" in dropped
-            ), (job, report)
 
 
 def files_of(directory: Path) -> dict[Path, bytes]:

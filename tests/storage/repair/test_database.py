@@ -13,10 +13,10 @@ from felixresp.storage.formats import records
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.lmdb_tables import DEFERRED, SLICES
 from felixresp.storage.local.repair.tables import Tables
+from tests.storage.repair.ledger import check
 from tests.storage.repair.samples import (
     Contents,
     Layout,
-    check,
     contents,
     flip,
     overwrite,
@@ -111,7 +111,7 @@ def test_a_ruined_payload_is_named_by_its_range(stopped, layout, before):
     report, after = repaired(stopped, before)
 
     assert re.search(
-        r"dropped: stream 'jobs': entries \d+-\d+ to \d+-\d+ \(10\)", report
+        r"dropped: stream 'jobs': entries after .*: \d+-\d+ to \d+-\d+ \(10\)", report
     )
     assert len(before.places.keys() - after.places.keys()) == 10
 

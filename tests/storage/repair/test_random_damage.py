@@ -1,4 +1,4 @@
-"""Whatever is damaged, a repair gives a store that opens, and names what it lost."""
+"""Whatever is damaged, a repair gives a store that opens, and a true report."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from random import Random
 
 import pytest
 
+from tests.storage.repair.ledger import check
 from tests.storage.repair.samples import (
     Layout,
-    check,
     contents,
     flip,
     overwrite,
@@ -59,7 +59,9 @@ def _damage(directory: Path, layout: Layout, random: Random) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize(
+    "seed", range(int(os.environ.get("FELIXRESP_REPAIR_SEEDS", "12")))
+)
 def test_random_damage(samples: Path, tmp_path: Path, seed: int) -> None:
     random = Random(seed)
     sample = samples / random.choice(["killed", "killed", "saved", "stopped"])
@@ -72,6 +74,5 @@ def test_random_damage(samples: Path, tmp_path: Path, seed: int) -> None:
 
     report = repair(directory)
 
-    print(report)
     check(_undamaged(sample), contents(directory), report)
     assert repair(directory) == ""

@@ -320,7 +320,7 @@ def test_values_are_read_by_neighbourhood_even_if_they_change(
         keyspace.drop(values[number])
 
     read = [(each.key, each.data) for each in iter(ledger.next_snapshot, None)]
-    assert read == [(value.key, b"old") for value in reversed(values)]
+    assert read == [(value.key, b"old") for value in values]
 
 
 def test_scattered_deletions_keep_few_pages_in_memory(

@@ -136,8 +136,9 @@ class FolderRepair:
             salvage = Salvage(commit, tables, report, self._progress)
             if pages.count:
                 salvage.copy(before)
-            owners, parts = Owners(salvage, self._shard, report), Parts(salvage, report)
+            owners = Owners(salvage, self._shard, report)
             owners.mend()
+            parts = Parts(salvage, report, owners.rebuilt)
             parts.mend(self._progress)
             record = tables.get("state", STATE)
             state = records.decode_state(record) if record else None

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import groupby
+from itertools import chain, groupby
 from typing import cast
 
 from felixresp.config import Settings
@@ -20,9 +21,9 @@ from felixresp.engine.collections.list_value import (
 from felixresp.engine.collections.words import unpack_words
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import BadDueTime
-from felixresp.engine.ids import EntryID
+from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.payload.packing import unpack_id
+from felixresp.engine.payload.packing import pack_id, unpack_id
 from felixresp.engine.scheduling.admission import parse_due
 from felixresp.engine.scheduling.schedule import pack_dues
 from felixresp.engine.streams.nodes import INDEX_BYTES, Node, View, decode_fields
@@ -33,14 +34,16 @@ from felixresp.engine.strings.string_value import String
 from felixresp.storage.checkpoint.value_rows import decode_value
 from felixresp.storage.formats import records, schedule_codec
 from felixresp.storage.local.lmdb_tables import PAYLOADS
+from felixresp.storage.local.repair.gaps import Gap, Gaps, StreamGaps
 from felixresp.storage.local.repair.owners import describe, type_of
 from felixresp.storage.local.repair.pages.payloads import (
     element_sizes,
     entry_count,
     node_bytes,
 )
-from felixresp.storage.local.repair.pages.salvage import Salvage
+from felixresp.storage.local.repair.pages.salvage import Salvage, Span
 from felixresp.storage.local.repair.report import (
+    DAMAGED,
     DROPPED,
     REBUILT,
     Progress,
@@ -48,6 +51,7 @@ from felixresp.storage.local.repair.report import (
     name_range,
 )
 
+_NODE_TABLES = "nodes", "schedule"
 # What a hole in these tables costs: of a stream, and of the store.
 _STREAM_LOSSES = {
     "cron": "cron schedules",
@@ -67,11 +71,15 @@ _STORE_LOSSES = {
 class Parts:
     """Mends the records under the values, all of which have their own by now."""
 
-    def __init__(self, salvage: Salvage, report: Report) -> None:
+    def __init__(self, salvage: Salvage, report: Report, rebuilt: set[bytes]) -> None:
+        """The values in ``rebuilt`` may have outdated records of their own."""
+        self.gaps = Gaps(StreamGaps)
         self.changed: set[bytes] = set()  # Values that differ from the checkpoint's.
         self.lost_chunks: dict[int, set[int]] = {}  # Those without payload, by list.
         # By stream: entries that may have been scheduled, and so never delivered.
         self.undelivered: dict[int, list[tuple[EntryID, EntryID]]] = {}
+        self._rebuilt = rebuilt
+        self._homes: dict[bytes, str] = {}  # The tables of outdated payloads' records.
         self._salvage = salvage
         self._tables = salvage.tables
         self._report = report
@@ -107,38 +115,83 @@ class Parts:
 
     def _mend_stream(self, prefix: bytes) -> None:
         tables = self._tables
-        for name, what in (("nodes", "entries"), ("schedule", "scheduled entries")):
-            for lost in _runs(self._check_payloads(name, prefix)):
-                self._note(DROPPED, prefix, f"{what} {lost}")
-            if self._has_hole(name, prefix) and self._has_hole(PAYLOADS, prefix):
-                self._note(DROPPED, prefix, f"perhaps {what} whose IDs are unknown")
+        lost = {name: [*self._drop_unreadable(name, prefix)] for name in _NODE_TABLES}
         for found in _runs(map(self._adopt_payload, tables.under(PAYLOADS, prefix))):
             self._note(
                 REBUILT, prefix, f"entries {found}, with any that had been deleted"
             )
+        if any(lost.values()) or self._has_hole(PAYLOADS, prefix):
+            gaps = self.gaps[int.from_bytes(prefix, "big")]
+            gaps.entries = [*self._find_gaps("nodes", prefix, lost["nodes"])]
+            if lost["schedule"] or self._may_schedule(prefix):
+                gaps.scheduled = [
+                    *self._find_gaps("schedule", prefix, lost["schedule"])
+                ]
+            if gaps.entries or gaps.scheduled:
+                self.changed.add(prefix)
         for name, what in _STREAM_LOSSES.items():
             if self._has_hole(name, prefix):
                 self._note(DROPPED, prefix, f"perhaps {what}")
         if prefix in self.changed:
             self._drop_references(prefix)
 
-    def _check_payloads(self, name: str, prefix: bytes) -> Iterator[Node | None]:
-        """Delete the nodes that lack their payload. Yield what each node has lost."""
-        tables = self._tables
-        for key in tables.under(name, prefix):
-            data, payload = tables.get(name, key), tables.get(PAYLOADS, key)
+    def _stream(self, prefix: bytes) -> Stream:
+        """The stream as its own record has it, without nodes."""
+        sealed = records.seal(prefix, self._tables.get("values", prefix))
+        return cast("Stream", decode_value(self._keyspace, prefix, sealed))
+
+    def _may_schedule(self, prefix: bytes) -> bool:
+        has_field = prefix in self._rebuilt or self._stream(prefix).settings.due_field
+        return bool(has_field) or any(self._tables.under("schedule", prefix))
+
+    def _nodes(self, name: str, prefix: bytes) -> Iterator[tuple[bytes, Node]]:
+        for key in self._tables.under(name, prefix):
+            data = self._tables.get(name, key)
             if name == "nodes":
-                node = records.decode_node(key[8:], data)
+                yield key, records.decode_node(key[8:], data)
             else:
-                node = schedule_codec.decode_page(key[8:], data).node
+                yield key, schedule_codec.decode_page(key[8:], data).node
+
+    def _drop_unreadable(self, name: str, prefix: bytes) -> Iterator[Node]:
+        """Delete the nodes that lack their payload. Yield what each has lost."""
+        for key, node in self._nodes(name, prefix):
+            payload = self._tables.get(PAYLOADS, key)
             if node_bytes(payload, node.count) == len(payload):
-                yield None
                 continue
-            tables.delete(name, key)
+            self._tables.delete(name, key)
             self.changed.add(prefix)
+            if self._report.is_empty:
+                self._report.add(DAMAGED, "data.mdb: a node lacks its payload")
             if other := _node_of(key, payload):  # Another version, which is adopted.
+                self._homes[key] = name
                 node.first, node.live = other.last + 1, node.count - other.count
-            yield node if node.live > 0 else None
+            if node.live > 0:
+                yield node
+
+    def _find_gaps(self, name: str, prefix: bytes, lost: list[Node]) -> Iterator[Gap]:
+        """Look between the nodes that are left. Either of a lost node's two records
+        tells of it, so only a hole in both tables hides one."""
+        salvage, left = self._salvage, deque(lost)
+        is_current = prefix not in salvage.outdated and prefix not in self._rebuilt
+        last_id = self._stream(prefix).last_id if is_current else MAX_ID
+        is_plain = not self._may_schedule(prefix)
+        low, after = prefix, 0
+        end = prefix + pack_id(MAX_ID), Node(MAX_ID)
+        for key, node in chain(self._nodes(name, prefix), [end]):
+            gap, span, known = Gap.between(after, node.first), Span(low, key), []
+            while left and left[0].first < node.first:
+                known.append(left.popleft())
+            may_hide = (
+                after < last_id
+                and salvage.may_lack_between(name, span, by_orphans=True)
+                and salvage.may_lack_between(PAYLOADS, span, by_orphans=is_plain)
+            )
+            if known and is_current and not may_hide:
+                gap.first, gap.last = known[0].first, known[-1].last
+                gap.count = sum(each.live for each in known)
+            if (known or may_hide) and not gap.is_empty:
+                yield gap
+            low, after = key, node.last
 
     def _adopt_payload(self, key: bytes) -> Node | None:
         """Give a payload its record in ``nodes`` or ``schedule``, if it has none."""
@@ -149,15 +202,18 @@ class Parts:
             tables.delete(PAYLOADS, key)
             return None
         dues = self._due_times(key[:8], node)
-        may_wait = salvage.may_lack("schedule", key)
-        is_future = all(dues) or not salvage.may_lack("nodes", key)
+        if home := self._homes.pop(key, ""):
+            may_wait = is_future = home == "schedule"
+        else:
+            may_wait = salvage.may_lack("schedule", key)
+            is_future = all(dues) or not salvage.may_lack("nodes", key)
         if (may_wait and is_future) or NEVER in dues or self._overlaps(key, node):
             packed = pack_dues(due or 1 for due in dues)
             page = schedule_codec.encode_page(node.last, node.listpack_bytes, packed)
             tables.put("schedule", key, page)
             return node
         tables.put("nodes", key, records.encode_node(NodeSnapshot.of(node)))
-        if may_wait:
+        if may_wait and key[:8] in self._rebuilt:  # Its due field may be lost.
             number = int.from_bytes(key[:8], "big")
             self.undelivered.setdefault(number, []).append((node.first, node.last))
         return node
@@ -173,10 +229,7 @@ class Parts:
 
     def _due_times(self, prefix: bytes, node: Node) -> list[int]:
         """Return the entries' times by their due field; 0 for those due at once."""
-        sealed = records.seal(prefix, self._tables.get("values", prefix))
-        field = cast(
-            "Stream", decode_value(self._keyspace, prefix, sealed)
-        ).settings.due_field
+        field = self._stream(prefix).settings.due_field
         view, dues = View(node), []
         for at, id_ in enumerate(view.ids):
             entry, due_ms = view.entry(at), 0

@@ -14,8 +14,11 @@ Progress = Callable[[str], None]  # Counts one more of what it is given.
 
 DAMAGED = "damaged"  # A fault in a file. By itself it costs no data.
 DROPPED = "dropped"
+FINISHED = "finished"  # Dropped entries that no group would have delivered again.
 REBUILT = "rebuilt"
 REPEATED = "repeated"
+UNKNOWN = "unknown"  # Entries that are kept, but whose outcome is not.
+_LOSSES = DROPPED, FINISHED, REBUILT, REPEATED, UNKNOWN
 RENAME_IT = "; no worker reads it, so RENAME it before workers and producers start"
 _NAME_BYTES_MAX = 500
 
@@ -25,7 +28,7 @@ class Report:
 
     def __init__(self) -> None:
         self._found: dict[str, Counter[str]] = {
-            kind: Counter() for kind in (DAMAGED, DROPPED, REBUILT, REPEATED)
+            kind: Counter() for kind in (DAMAGED, *_LOSSES)
         }
 
     def add(self, kind: str, text: str) -> None:
@@ -37,7 +40,7 @@ class Report:
 
     @property
     def is_lossless(self) -> bool:
-        return not any(self._found[kind] for kind in (DROPPED, REBUILT, REPEATED))
+        return not any(self._found[kind] for kind in _LOSSES)
 
     def lines(self) -> list[str]:
         return [
@@ -60,8 +63,12 @@ def name_value(value: Value) -> str:
     return f"{value.TYPE.decode()} {name_key(value.db, value.key)}"
 
 
+def name_id(id_: EntryID) -> str:
+    return format_id(id_).decode()
+
+
 def name_range(first: EntryID, last: EntryID) -> str:
-    return f"{format_id(first).decode()} to {format_id(last).decode()}"
+    return f"{name_id(first)} to {name_id(last)}"
 
 
 def substitute_name(number: int) -> bytes:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import chain
+from itertools import chain, pairwise
 from typing import NamedTuple
 
 from felixresp.storage.formats import records
@@ -63,6 +63,8 @@ class Salvage:
         self.outdated: set[bytes] = set()  # Values with records that may be.
         # Those with records in this table's pages that have lost their header.
         self._unlisted: set[bytes] = set()
+        # By table and key: the record before it in an orphan. None is lost in between.
+        self._previous: dict[tuple[str, bytes], bytes] = {}
         self._commit = commit
         self._pages = commit.pages
         self._report = report
@@ -95,6 +97,18 @@ class Salvage:
 
     def may_lack(self, name: str, key: bytes) -> bool:
         return any(hole.has(key) for hole in self.holes_under(name, key))
+
+    def may_lack_between(self, name: str, span: Span, *, by_orphans: bool) -> bool:
+        """Whether a record may be missing or outdated there. The span ends at a key.
+        Orphans tell only of records that are added in order."""
+        holes = self.holes[name]
+        at = bisect_right(holes, span.low, key=lambda hole: hole.high)
+        if at == len(holes) or holes[at].low >= span.high:
+            return False
+        key = span.high
+        while by_orphans and key > span.low and (name, key) in self._previous:
+            key = self._previous[name, key]
+        return key > span.low
 
     def earlier(self, name: str) -> Iterator[Row]:
         """Yield earlier versions of the table's missing records, from unused pages."""
@@ -274,11 +288,22 @@ class Salvage:
             elif name != "state":  # An outdated one would repeat the journal's changes.
                 is_current = False
                 self._copy_outdated(name, number, nodes)
+            if name in ("nodes", PAYLOADS):
+                self._note_neighbours(name, number, nodes)
         if is_current and tree and tree.entries == self.tables.count(name):
             holes.clear()
         else:
             self.outdated |= self._unlisted
         self._unlisted.clear()
+
+    def _note_neighbours(self, name: str, number: int, nodes: list[Node]) -> None:
+        page = self._pages.page(number)
+        for node, following in pairwise(nodes):
+            stored = self.tables.raw(name, node.key)
+            with suppress(BadPage):
+                is_stored = stored and stored == self._pages.data(page, node)
+                if is_stored and node.key < following.key:
+                    self._previous[name, following.key] = node.key
 
     def _copy_outdated(self, name: str, number: int, nodes: list[Node]) -> None:
         reader = LeafReader(self._pages, name, self.tables.joined)

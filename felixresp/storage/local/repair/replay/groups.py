@@ -32,24 +32,26 @@ from felixresp.storage.local.repair.report import (
 Range = tuple[EntryID, EntryID]  # Both ends belong to it.
 
 
-def _name(group: Group) -> str:
+def name_group(group: Group) -> str:
     return f"group {quote(group.name)} of {name_value(group.stream)}"
 
 
-def lost_ranges(group: Group, salvage: Salvage) -> Iterator[Range]:
-    """Yield the IDs for which the group may have lost a record."""
+def hole_ranges(group: Group, salvage: Salvage, table: str) -> Iterator[Range]:
+    """Yield the IDs for which the group may have lost a record of this table."""
     prefix = records.group_key(group.stream.number, group.number)
-    for name in ("pending", "masks", "dead"):
-        for low, high in salvage.holes_under(name, prefix):
-            first, last = 0, MAX_ID
-            if low.startswith(prefix):
-                first = unpack_id(low[len(prefix) :][:ID_BYTES])
-            if high.startswith(prefix):
-                last = unpack_id(high[len(prefix) :][:ID_BYTES]) - 1
-            if name == "dead":
-                if group.mode.leases:
-                    yield first, last
-                continue
+    for low, high in salvage.holes_under(table, prefix):
+        first, last = 0, MAX_ID
+        if low.startswith(prefix):
+            first = unpack_id(low[len(prefix) :][:ID_BYTES])
+        if high.startswith(prefix):
+            last = unpack_id(high[len(prefix) :][:ID_BYTES]) - 1
+        yield first, last
+
+
+def lost_ranges(group: Group, salvage: Salvage) -> Iterator[Range]:
+    """Yield the IDs that may have been unfinished, and have lost their record."""
+    for table in ("pending", "masks"):
+        for first, last in hole_ranges(group, salvage, table):
             yield max(first, group.cursor + 1), last
             # Only these are pending below the cursor without having been finished.
             redriven = group.dead_letters.redriven
@@ -139,14 +141,14 @@ class DoubtfulGroups:
         if ids := group.owed.intersection(self._repeated.pop(group, ())):
             how = "" if group.mode.redelivers else "; they wait for XAUTOCLAIM"
             text = f"entries {name_range(min(ids), max(ids))} ({len(ids)}){how}"
-            self._report.add(REPEATED, f"{_name(group)}: {text}")
+            self._report.add(REPEATED, f"{name_group(group)}: {text}")
 
     def wake(self, group: Group) -> None:
         """Redeliver suspended jobs, as what they wait for may be lost."""
         if count := len(group.suspended):
             self._release(group, list(group.suspended))
             self._report.add(
-                REPEATED, f"{_name(group)}: suspended jobs are woken ({count})"
+                REPEATED, f"{name_group(group)}: suspended jobs are woken ({count})"
             )
 
     def hold(self, stream: Stream) -> None:
@@ -158,7 +160,7 @@ class DoubtfulGroups:
             text = (
                 "keeps all entries for a group that may be lost, until XGROUP DESTROY"
             )
-            self._report.add(REBUILT, f"{_name(group)} {text}")
+            self._report.add(REBUILT, f"{name_group(group)} {text}")
 
     def _repeat(self, group: Group, first: EntryID, last: EntryID) -> None:
         known = group.pending, group.dead_letters.listed, group.ahead

@@ -75,25 +75,29 @@ class Journal:
                         yield None
                     yield from _batches(data, offset + FRAME_BYTES, frame.length)
                     self.seq, at = frame.seq + 1, frame.end
-        self._check_end()
+        if self._check_end():
+            yield None
 
     def _may_end(self, number: int) -> bool:
         """Whether a gap is what a power cut leaves of a journal without fsync."""
         has_all = self._numbers.index(number) == number - self._first
         return has_all and self._synced_seq <= self.seq and self._report.is_empty
 
-    def _check_end(self) -> None:
+    def _check_end(self) -> bool:
+        """Return whether the last commits may be lost."""
         state = self._state
-        if self._synced_seq > self.seq:
+        if is_lost := self._synced_seq > self.seq:
             self._report.add(DAMAGED, "the end of the journal is missing")
             self._skip_to(self._synced_seq)
         if state is None or self._first in self._numbers:
-            return
+            return is_lost
         if not state.clean or self.seq > state.position.seq:
             name = segment_path(self._folder, self._first).name
             self._report.add(DAMAGED, f"{name} is missing")
             if self.seq == state.position.seq:
                 self._report.add(DROPPED, f"the commits from {self.seq} on, if any")
+                return True
+        return is_lost
 
     def _skip_to(self, seq: int) -> None:
         if seq > self.seq:

@@ -22,6 +22,7 @@ from felixresp.engine.value import Value
 from felixresp.shard_map import Shard
 from felixresp.storage.base import Unreadable
 from felixresp.storage.formats import records
+from felixresp.storage.local.repair.gaps import Gaps, StreamGaps
 from felixresp.storage.local.repair.pages.salvage import Salvage
 from felixresp.storage.local.repair.pages.shapes import MISFITS
 from felixresp.storage.local.repair.parts import Parts
@@ -32,14 +33,17 @@ from felixresp.storage.local.repair.replay.groups import (
     Range,
     lost_ranges,
 )
+from felixresp.storage.local.repair.replay.letters import LostLetters
 from felixresp.storage.local.repair.replay.streams import DoubtfulStream
 from felixresp.storage.local.repair.report import (
     DAMAGED,
     DROPPED,
+    FINISHED,
     REBUILT,
     RENAME_IT,
     REPEATED,
     Report,
+    name_id,
     name_key,
     name_value,
     substitute_key,
@@ -69,6 +73,9 @@ class LenientReplay:
         self._overlaps = overlaps
         self._decoder = LenientDecoder(data.keyspace)
         self._groups = DoubtfulGroups(data, report)
+        self._letters = LostLetters(data, report)
+        self._gaps = Gaps(StreamGaps)
+        self._cursors: dict[Group, EntryID] = {}  # As of the checkpoint.
         self._doubtful: set[int] = set()
         self._before_gap = 0  # The values with lower numbers are in doubt too.
         self._streams: dict[Stream, DoubtfulStream] = {}
@@ -81,6 +88,7 @@ class LenientReplay:
     def begin(self, salvage: Salvage, parts: Parts, rebuilt: set[bytes]) -> None:
         """Take over what the database has lost."""
         self._lost_chunks = parts.lost_chunks
+        self._gaps = parts.gaps
         self._doubtful = {int.from_bytes(key, "big") for key in parts.changed | rebuilt}
         if self._overlaps:
             self._before_gap = self._keyspace.ledger.next_number
@@ -90,6 +98,9 @@ class LenientReplay:
                 for group in stream.groups.values()
             }
             for group, lost in ranges.items():
+                self._cursors[group] = group.cursor
+                if self._letters.begin(group, salvage):
+                    self._doubtful.add(stream.number)
                 lost.extend(parts.undelivered.get(stream.number, ()))
                 if self._overlaps:  # The checkpoint may be incomplete.
                     lost.append((group.cursor + 1, MAX_ID))
@@ -101,6 +112,10 @@ class LenientReplay:
     def note_gap(self) -> None:
         self._before_gap = self._keyspace.ledger.next_number
         self._streams.clear()
+        for stream in self._keyspace.streams():
+            top = stream.nodes[-1].last if stream.nodes else 0
+            after = top if self._overlaps else max(top, stream.last_id)
+            self._gaps[stream.number].open(after)
 
     def apply(self, batch: bytes) -> None:
         edited = None
@@ -144,9 +159,12 @@ class LenientReplay:
             self._doubtful.add(stream.number)
             self._altered[stream] = None
             own = DoubtfulStream(
-                stream, self._data, self._report, overlaps=self._overlaps
+                stream,
+                self._data,
+                self._report,
+                self._gaps[stream.number],
+                overlaps=self._overlaps,
             )
-            own.follows_gap = ranges is None and self._before_gap > 0
             self._streams[stream] = own
             for group in stream.groups.values():
                 self._groups.begin(group, ranges[group] if ranges else ())
@@ -193,6 +211,8 @@ class LenientReplay:
             value, "has what was added to a key whose name is lost"
         )
         self._keyspace.add(value)
+        if isinstance(value, Stream):
+            self._gaps[value.number].open(0)
         self._doubtful.add(value.number)
         return True
 
@@ -235,6 +255,7 @@ class LenientReplay:
             elif isinstance(change, c.GroupCreated):
                 self._create_group(change)
             elif group.exists:
+                self._letters.note(group, change)
                 self._groups.apply(group, change)
         elif isinstance(change, c.Edited):
             self._edit(change.target, change.op, change.words)
@@ -283,6 +304,10 @@ class LenientReplay:
         for value in self._existing(values):
             if value in self._altered or value.number in self._doubtful:
                 self._end_value(value)
+        self._letters.end()
+        for stream in self._keyspace.streams():
+            if stream.number in self._gaps:
+                self._report_gaps(stream, self._gaps[stream.number])
         for value in self._existing(self._substitutes):
             self._report.add(REBUILT, f"{name_value(value)} {self._substitutes[value]}")
         for stream in self._keyspace.streams() if not self._report.is_lossless else ():
@@ -290,6 +315,22 @@ class LenientReplay:
                 self._groups.wake(group)
             if stream in self._lack_groups:
                 self._groups.hold(stream)
+
+    def _report_gaps(self, stream: Stream, gaps: StreamGaps) -> None:
+        for text in gaps.describe():
+            self._report.add(DROPPED, f"{name_value(stream)}: {text}")
+        until = min(map(self._finished_until, stream.groups.values()), default=0)
+        is_finished = any(gap.first <= until for gap in gaps.remaining_entries())
+        if is_finished and stream not in self._lack_groups:
+            text = (
+                f"the dropped entries before {name_id(until + 1)} were finished or dead"
+            )
+            self._report.add(FINISHED, f"{name_value(stream)}: {text}")
+
+    def _finished_until(self, group: Group) -> EntryID:
+        """In a repair, the cursor may pass lost entries that were unfinished."""
+        pending = next(group.pending_from(), MAX_ID)
+        return min(self._cursors.get(group, 0), group.cursor, pending - 1)
 
     def _existing(self, values: Iterable[Value]) -> Iterable[Value]:
         return filter(self._holds, values)

@@ -7,11 +7,12 @@ from dataclasses import replace
 
 from felixresp.engine import changes as c
 from felixresp.engine.due import NEVER
-from felixresp.engine.ids import EntryID, format_id
+from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
+from felixresp.storage.local.repair.gaps import StreamGaps
 from felixresp.storage.local.repair.replay.dataset import Dataset
-from felixresp.storage.local.repair.report import DROPPED, REPEATED, Report, name_value
+from felixresp.storage.local.repair.report import REPEATED, Report, name_value
 
 
 class DoubtfulStream:
@@ -19,9 +20,15 @@ class DoubtfulStream:
     may have the changes already."""
 
     def __init__(
-        self, stream: Stream, data: Dataset, report: Report, *, overlaps: bool
+        self,
+        stream: Stream,
+        data: Dataset,
+        report: Report,
+        gaps: StreamGaps,
+        *,
+        overlaps: bool,
     ) -> None:
-        self.follows_gap = False  # The next entry may have lost its predecessors.
+        self._gaps = gaps
         self._stream = stream
         self._data = data
         self._report = report
@@ -49,10 +56,7 @@ class DoubtfulStream:
             case c.Unscheduled():
                 self._unschedule(change)
             case c.Deleted() | c.Thinned():
-                if ids := tuple(
-                    id_ for id_ in change.ids if data.contains(stream, id_)
-                ):
-                    data.apply(replace(change, ids=ids))
+                self._delete(change)
             case c.Lost():
                 for first in change.firsts:
                     if (
@@ -64,19 +68,19 @@ class DoubtfulStream:
                 self.raise_last_id(change.last_id)
             case c.UniqueSet():
                 data.apply(replace(change, stale=()))
-            case c.Trimmed() if not stream.nodes:
-                pass
+            case c.Trimmed():
+                self._gaps.note_trimmed(min(change.before, stream.last_id + 1))
+                if stream.nodes:
+                    data.apply(change)
             case _:
                 data.apply(change)
 
-    def _note_gap(self, id_: EntryID) -> None:
-        """Name the IDs between the last one before a gap and the first after it."""
-        stream = self._stream
-        if self.follows_gap and id_ > stream.last_id + 1:
-            after, before = format_id(stream.last_id).decode(), format_id(id_).decode()
-            text = f"any entries after {after} and before {before}"
-            self._report.add(DROPPED, f"{name_value(stream)}: {text}")
-        self.follows_gap = False
+    def _delete(self, change: c.Deleted | c.Thinned) -> None:
+        if not self._overlaps:
+            self._gaps.note_deleted(change.ids)
+        stream, data = self._stream, self._data
+        if ids := tuple(id_ for id_ in change.ids if data.contains(stream, id_)):
+            data.apply(replace(change, ids=ids))
 
     def _append(self, change: c.Appended) -> None:
         nodes, id_, entry = self._stream.nodes, change.id, change.entry
@@ -101,9 +105,10 @@ class DoubtfulStream:
     ) -> bool:
         """Add an entry after the nodes that end at ``top``; tell if it keeps its ID."""
         stream, last_id = self._stream, self._stream.last_id
+        if id_ > last_id or self._overlaps:
+            self._gaps.note_added(id_)
         # An incomplete checkpoint has the stream's last ID, but not all its nodes.
         if id_ > (top if self._overlaps else last_id):
-            self._note_gap(id_)
             self._data.apply(change)
             if id_ < last_id:
                 self.raise_last_id(last_id)
@@ -124,6 +129,8 @@ class DoubtfulStream:
             )
         if positions:
             self._data.apply(replace(change, positions=positions))
-        if positions != change.positions and not self._overlaps:
+        if positions == change.positions or self._overlaps:
+            return
+        if not self._gaps.note_unscheduled(change.first, len(change.positions)):
             text = "scheduled entries that had come due or were cancelled may come due"
             self._report.add(REPEATED, f"{name_value(stream)}: {text}")
