@@ -75,7 +75,7 @@ class DoubtfulGroups:
             waiting += [id_ for at, id_ in enumerate(ids) if mask.bits >> at & 1]
         self._make_pending(group, [id_ for id_ in waiting if id_ <= group.head])
         for first, last in list(lost):
-            self._repeat(group, first, min(last, group.head))
+            self.repeat(group, first, min(last, group.head))
         self._move(group, group.head)
 
     def apply(self, group: Group, change: c.Change) -> None:  # noqa: PLR0912 - by kind
@@ -103,7 +103,7 @@ class DoubtfulGroups:
                 apply(c.Finished(group, list(change.ids)))
                 apply(change)
             case c.GroupMoved():
-                self._repeat(group, group.head + 1, change.head)
+                self.repeat(group, group.head + 1, change.head)
                 self._move(group, change.head)
             case c.Sought() | c.GroupCreated():
                 apply(
@@ -136,7 +136,7 @@ class DoubtfulGroups:
     def end(self, group: Group) -> None:
         """Move the head over the finished entries, and report what is redelivered."""
         head = max([group.head, *group.ahead])
-        self._repeat(group, group.head + 1, head)
+        self.repeat(group, group.head + 1, head)
         self._move(group, head)
         if ids := group.owed.intersection(self._repeated.pop(group, ())):
             how = "" if group.mode.redelivers else "; they wait for XAUTOCLAIM"
@@ -162,7 +162,8 @@ class DoubtfulGroups:
             )
             self._report.add(REBUILT, f"{name_group(group)} {text}")
 
-    def _repeat(self, group: Group, first: EntryID, last: EntryID) -> None:
+    def repeat(self, group: Group, first: EntryID, last: EntryID) -> None:
+        """Redeliver the entries in this range of which nothing is known."""
         known = group.pending, group.dead_letters.listed, group.ahead
         entries = self._data.ids(group.stream, first, last)
         ids = [id_ for id_ in entries if not any(id_ in each for each in known)]

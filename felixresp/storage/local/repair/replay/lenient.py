@@ -32,6 +32,7 @@ from felixresp.storage.local.repair.replay.groups import (
     DoubtfulGroups,
     Range,
     lost_ranges,
+    name_group,
 )
 from felixresp.storage.local.repair.replay.letters import LostLetters
 from felixresp.storage.local.repair.replay.streams import DoubtfulStream
@@ -99,6 +100,10 @@ class LenientReplay:
             }
             for group, lost in ranges.items():
                 self._cursors[group] = group.cursor
+                key = records.group_key(stream.number, group.number)
+                if salvage.may_lack("groups", key):
+                    text = "its position may be outdated, so jobs after it may have finished"
+                    self._report.add(REPEATED, f"{name_group(group)}: {text}")
                 if self._letters.begin(group, salvage):
                     self._doubtful.add(stream.number)
                 lost.extend(parts.undelivered.get(stream.number, ()))
@@ -251,7 +256,10 @@ class LenientReplay:
         if isinstance(value, Stream):
             own, group = self._doubt_stream(value), change.target
             if not isinstance(group, Group):
+                length = value.length
                 own.apply(change)
+                if isinstance(change, c.Appended) and value.length > length:
+                    self._repeat_if_passed(value, change.id)
             elif isinstance(change, c.GroupCreated):
                 self._create_group(change)
             elif group.exists:
@@ -265,6 +273,12 @@ class LenientReplay:
                     REBUILT, f"{name_value(value)} may lack an earlier write"
                 )
             self._data.apply(change)
+
+    def _repeat_if_passed(self, stream: Stream, id_: EntryID) -> None:
+        """The journal may bring back a lost entry, which must not look finished."""
+        for group in stream.groups.values() if self._overlaps else ():
+            if self._cursors.get(group, MAX_ID) < id_ <= group.head:
+                self._groups.repeat(group, id_, id_)
 
     def _create_group(self, change: c.GroupCreated) -> None:
         group = change.target
