@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from felixresp.storage.base import Locked, StoreError
-from felixresp.storage.local.file_errors import NO_SPACE, next_step
+from felixresp.storage.local.damage.file_errors import NO_SPACE, next_step
 from felixresp.system import files
 from felixresp.system.processes import is_running
 

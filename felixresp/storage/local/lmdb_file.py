@@ -32,9 +32,9 @@ from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks, lmdb_space
 from felixresp.storage.local.damage.advice import advise_repair, with_repair
 from felixresp.storage.local.damage.crash_report import CrashReport
+from felixresp.storage.local.damage.file_errors import NO_SPACE, next_step
 from felixresp.storage.local.damage.structure import check_structure, damaged, not_ours
 from felixresp.storage.local.disk import Disk, is_full
-from felixresp.storage.local.file_errors import NO_SPACE, next_step
 from felixresp.storage.local.lmdb_copy import Copy, freed_later, remove_copies
 from felixresp.storage.local.lmdb_rollback import is_save_point, roll_back
 from felixresp.storage.local.lmdb_tables import ENGINE, PAYLOADS, SLICES, STATE

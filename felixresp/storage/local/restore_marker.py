@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from felixresp.storage.base import Unfinished
-from felixresp.storage.local.file_errors import unusable
+from felixresp.storage.local.damage.file_errors import unusable
 from felixresp.system.files import fsync, sync_directory
 
 _NAME: Final = "restore-unfinished"

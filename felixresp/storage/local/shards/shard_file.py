@@ -24,8 +24,8 @@ from felixresp.shard_map import Process, Shard, even_shards
 from felixresp.storage.base import Corrupt, Misplaced
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
 from felixresp.storage.local.damage import advice
+from felixresp.storage.local.damage.file_errors import unusable
 from felixresp.storage.local.disk import Disk, Lock, lock_holder
-from felixresp.storage.local.file_errors import unusable
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.restore_marker import refuse_unfinished
 from felixresp.storage.local.shards.shard_contents import check_contents, opened

@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 from felixresp.storage.base import Misplaced
 from felixresp.storage.formats.frames import segment_numbers
 from felixresp.storage.local.damage.advice import with_repair
+from felixresp.storage.local.damage.file_errors import unusable
 from felixresp.storage.local.disk import Disk
-from felixresp.storage.local.file_errors import unusable
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.system.files import fsync
 

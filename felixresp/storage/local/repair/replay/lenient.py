@@ -102,7 +102,7 @@ class LenientReplay:
                 self._cursors[group] = group.cursor
                 key = records.group_key(stream.number, group.number)
                 if salvage.may_lack("groups", key):
-                    text = "its position may be outdated, so jobs after it may have finished"
+                    text = "the jobs after its position, which may be outdated"
                     self._report.add(REPEATED, f"{name_group(group)}: {text}")
                 if self._letters.begin(group, salvage):
                     self._doubtful.add(stream.number)
