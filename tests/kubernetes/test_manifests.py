@@ -1,10 +1,12 @@
 """The manifests fit Kubernetes's schemas, and each other."""
 
 import pytest
+import yaml
 from kubernetes_validate.utils import latest_version, validate
 
 from tests.image import instructions
 from tests.kubernetes.manifests import container, objects
+from tests.support.repository import ROOT
 
 WORKLOADS = {
     "server": "StatefulSet",
@@ -24,6 +26,23 @@ def test_objects_fit_the_schemas_and_select_their_pods(name, version):
         validate(each, version, strict=True)
         selector = each["spec"]["selector"]
         assert selector.get("matchLabels", selector) == labels
+
+
+def test_the_pod_for_a_repair_has_the_servers_volume_and_user():
+    text = (ROOT / "docs/operate/repair.md").read_text()
+    pod = yaml.safe_load(text.split("```yaml")[1].split("```")[0])
+    servers = objects("server")["StatefulSet"]
+    claim = servers["spec"]["volumeClaimTemplates"][0]["metadata"]["name"]
+    spec, theirs = pod["spec"], servers["spec"]["template"]["spec"]
+
+    validate(pod, latest_version(), strict=True)
+    name = spec["volumes"][0]["persistentVolumeClaim"]["claimName"]
+    assert name == f"{claim}-{servers['metadata']['name']}-0"
+    assert spec["securityContext"].items() <= theirs["securityContext"].items()
+    assert spec["containers"][0]["image"] == container(servers)["image"]
+    assert (
+        spec["containers"][0]["volumeMounts"][0] in container(servers)["volumeMounts"]
+    )
 
 
 def test_the_scaler_names_the_workers_and_the_service():

@@ -33,7 +33,9 @@ def mariadb() -> Iterator[int]:
 
 
 @contextmanager
-def pgbouncer(postgres_port: int, pool_mode: str = "transaction") -> Iterator[int]:
+def pgbouncer(
+    postgres_port: int, pool_mode: str = "transaction", more: str = ""
+) -> Iterator[int]:
     """Its port. Each transaction or session gets another connection to PostgreSQL."""
     with tempfile.TemporaryDirectory() as name:
         port, settings = free_port(), Path(name, "pgbouncer.ini")
@@ -41,7 +43,7 @@ def pgbouncer(postgres_port: int, pool_mode: str = "transaction") -> Iterator[in
             f"[databases]\n* = host={HOST} port={postgres_port} user=postgres\n"
             f"[pgbouncer]\nlisten_addr = {HOST}\nlisten_port = {port}\n"
             f"unix_socket_dir =\nauth_type = any\npool_mode = {pool_mode}\n"
-            "server_round_robin = 1\nserver_login_retry = 0.2\n"
+            f"server_round_robin = 1\nserver_login_retry = 0.2\n{more}\n"
         )
         user = []
         if os.geteuid() == 0:  # It refuses to run as root.

@@ -83,6 +83,13 @@ class Postgres:
         self._configure(f"{name} = '{value}'")
         self._control("reload")
 
+    def require_passwords(self) -> None:
+        """Of all but the administrator."""
+        (self._data / "pg_hba.conf").write_text(
+            f"host all {_ADMIN} {HOST}/32 trust\nhost all all {HOST}/32 scram-sha-256\n"
+        )
+        self._control("reload")
+
     def start(self) -> None:
         self._control("start", "-l", self._data.parent / "log")
 

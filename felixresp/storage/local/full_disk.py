@@ -153,8 +153,8 @@ class FullDisk:
             room_bytes -= space.segment_bytes
             if self.failures > 1:  # Another program took the probe: nothing is stored.
                 return room_bytes
-        spare_bytes = READY_MIN * space.segment_bytes - space.grown_bytes(tail_bytes)
-        return min(room_bytes, spare_bytes // _GROWTH)
+        spare_bytes = max(READY_MIN * space.segment_bytes, preallocator.ready_bytes)
+        return min(room_bytes, (spare_bytes - space.grown_bytes(tail_bytes)) // _GROWTH)
 
     def find_room_for_deletions(self) -> bool:
         if self._preallocator.ready:

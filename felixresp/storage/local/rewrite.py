@@ -104,7 +104,7 @@ class Rewriter:
         checkpointer.eager = asked
         if asked:
             due = self._request_is_due()
-        elif self._space.is_low and now_ms >= self._retry_ms and self._is_sparse():
+        elif self._space.is_low and now_ms >= self._retry_ms and self._makes_room():
             due = True
         elif self._too_large:
             due = self._unused_for_long()
@@ -116,19 +116,24 @@ class Rewriter:
         self._begin()
         return _COPYING_MS
 
-    def _is_sparse(self) -> bool:
-        """Whether half-empty pages take much. They count against the reserve too."""
+    def _makes_room(self) -> bool:
+        """Whether a copy fits, and packs many half-empty pages. Those count against the
+        reserve too."""
         if self._checkpointer.running:
             return False
-        least_bytes = max(self._space.used_bytes // _SPARSE_PART, _SMALL_BYTES)
-        return self._database.sparse_bytes(self._keyspace.data_bytes) > least_bytes
+        space, size_bytes = self._space, self._copy_bytes()
+        least_bytes = max(space.used_bytes // _SPARSE_PART, _SMALL_BYTES)
+        if space.used_bytes - size_bytes <= least_bytes:
+            return False
+        return space.lacks_for_copy(size_bytes) <= space.database_bytes
+
+    def _copy_bytes(self) -> int:
+        sparse_bytes = self._database.sparse_bytes(self._keyspace.data_bytes)
+        return self._space.used_bytes - sparse_bytes
 
     def _lacking_bytes(self) -> int:
-        """The space that a copy lacks, even with that of the free pages."""
-        database, space = self._database, self._space
-        size_bytes = database.used_bytes - database.sparse_bytes(
-            self._keyspace.data_bytes
-        )
+        """The space that a copy lacks. The free pages are released if they have it."""
+        database, space, size_bytes = self._database, self._space, self._copy_bytes()
         if 0 < space.lacks_for_copy(size_bytes) <= database.free_bytes:
             database.release_free_pages()
             space.database_bytes = database.free_bytes

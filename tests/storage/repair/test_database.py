@@ -15,6 +15,7 @@ from felixresp.storage.local.lmdb_tables import DEFERRED, SLICES
 from felixresp.storage.local.repair.tables import Tables
 from tests.storage.repair.ledger import check
 from tests.storage.repair.samples import (
+    FLAGS,
     Contents,
     Layout,
     contents,
@@ -22,6 +23,8 @@ from tests.storage.repair.samples import (
     overwrite,
     repair,
 )
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 
 @pytest.fixture(scope="module")
@@ -143,6 +146,49 @@ def test_a_lost_table_finishes_no_job(stopped, layout, before, table):
     layout.zero(*layout.pages[table])
 
     assert repaired(stopped, before)[1].states.keys() == before.states.keys()
+
+
+def test_lost_dead_letters_are_named_and_nothing_runs_again(stopped, layout, before):
+    layout.zero(*layout.pages["dead"])
+
+    report, after = repaired(stopped, before)
+
+    assert "unknown: group 'a' of stream 'jobs': any dead letters among" in report
+    for job, state in before.states.items():
+        if state == b"dead" and job[0] == b"tasks":  # Retention would delete it.
+            assert after.states[job] == b"dead"
+        elif state in (b"finished", b"dead"):
+            assert after.states[job] in (b"finished", b"dead")
+
+
+def test_plain_entries_are_not_taken_for_scheduled_ones(stopped, layout, before):
+    layout.zero(*layout.pages["nodes"], *layout.pages["schedule"])
+
+    after = repaired(stopped, before)[1]
+
+    finished = [job for job, state in before.states.items() if state == b"finished"]
+    assert {after.states[job] for job in finished} == {b"finished"}
+
+
+def test_the_report_leaves_out_what_was_deleted_and_tells_what_had_finished(tmp_path):
+    directory = tmp_path / "data"
+    with ServerProcess.start(directory, *FLAGS) as server, Wire(server.port) as wire:
+        wire.call_many([("XADD", "mail", n, "job", f"job-{n}") for n in range(1, 51)])
+        wire.call("XGROUP", "CREATE", "mail", "workers", 25)
+        wire.call("SAVE")
+        wire.call("XTRIM", "mail", "MINID", 11)
+        wire.call("XDEL", "mail", 23)
+    for path in sorted(directory.glob("journal-*")):  # Or they replace the checkpoint.
+        path.write_bytes(path.read_bytes().replace(b"job-", b"gone"))
+    layout = Layout(directory)
+    for job in (b"job-7", b"job-27"):
+        layout.ruin("payloads", job)
+
+    assert repair(directory).splitlines()[1:-1] == [
+        "dropped: stream 'mail': entries after 20-0 and before 31-0: 21-0 to 30-0 (9)",
+        "finished: stream 'mail': the dropped entries before 25-1"
+        " were finished or dead",
+    ]
 
 
 def test_one_lost_pending_record_repeats_only_its_neighbours(stopped, layout, before):

@@ -109,3 +109,12 @@ def test_the_journal_replaces_a_damaged_last_checkpoint(killed, before):
     layout.zero(*layout.pages["state"], *layout.pages["groups"])
 
     assert repaired(killed, before)[1] == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("percent", [35, 50, 65, 80])
+def test_a_truncated_database_under_its_journal(killed, before, percent):
+    path = Layout(killed).path
+    os.truncate(path, path.stat().st_size * percent // 100)
+
+    assert "damaged: data.mdb" in repaired(killed, before)[0]

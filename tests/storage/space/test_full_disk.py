@@ -19,6 +19,7 @@ pytestmark = pytest.mark.slow
 
 DISK_BYTES = 100 * 2**20
 JOB = bytes(range(250)) * 400
+USUAL_SEGMENTS = "--journal-segment-bytes", "64mb"  # The disk then limits their size.
 RESULTS = [f"result:{n}" for n in range(16_000)]
 
 
@@ -29,8 +30,8 @@ def disk(tmp_path):
 
 
 @contextmanager
-def start(disk):
-    flags = "--checkpoint-seconds", "3600"
+def start(disk, *more):
+    flags = "--checkpoint-seconds", "3600", *more
     with ServerProcess.start(
         disk.path / "data", *flags, wrapper=disk.wrapper
     ) as server:
@@ -126,6 +127,60 @@ def test_jobs_that_free_more_than_their_results_take_go_on(disk):
             ack_next(wire)
             result = "SET", f"{{jobs}}:result:{number}", JOB[:20_000], "EX", 3600
             until(partial(is_taken, wire, *result))
+
+
+def store_results_until_refused(wire):
+    """Return the bytes of those that are taken."""
+    for number in count():
+        result = "SET", f"{{jobs}}:result:{number}", JOB[:20_000], "EX", 3600
+        if not is_taken(wire, *result):
+            return number * 20_000
+    raise AssertionError
+
+
+@pytest.mark.parametrize("filler", ["backlog", "another program"])
+def test_results_get_the_journals_room_and_deletions_keep_theirs(disk, filler):
+    with start(disk, *USUAL_SEGMENTS) as server, Wire(server.port) as wire:
+        wire.call("XGROUP", "CREATE", "jobs", "workers", "0", "MKSTREAM")
+        if filler == "backlog":
+            fill_stream(wire)
+        else:
+            enqueue(wire, 300)
+            wire.call("SAVE")
+            disk.fill()
+            wire.call("SAVE")
+
+        assert store_results_until_refused(wire) > 2 * 2**20
+
+        assert not is_taken(wire, "RPUSH", "list", "job")
+        ack_next(wire)
+        wire.call("DEL", "jobs")
+        enqueue(wire, 10)
+
+
+def test_maxmemory_holds_on_a_full_disk(disk):
+    with start(disk, *USUAL_SEGMENTS) as server, Wire(server.port) as wire:
+        fill_stream(wire)
+        wire.call("CONFIG", "SET", "maxmemory", "1mb")
+
+        assert store_results_until_refused(wire) < 1.2 * 2**20
+
+
+def test_half_empty_pages_are_packed_when_space_is_low(disk):
+    keys = [f"job:{n}" for n in range(18_000)]
+    with start(disk) as server, Wire(server.port) as wire:
+        wire.call_many([("HSET", key, "data", JOB[:1100]) for key in keys])
+        wire.call("SAVE")
+        wire.call("DEL", *keys[1::3], *keys[2::3])  # One is left in each page.
+        wire.call("SAVE")
+        disk.fill()
+        wire.call("SAVE")
+        assert not is_taken(wire, "XADD", "jobs", "*", "job", JOB)
+
+        enqueue(wire, 10)
+
+        assert b"aof_rewrites:1" in wire.call("INFO", "persistence")
+        assert wire.call("EXISTS", *keys) == len(keys) // 3
 
 
 def test_deleting_most_of_a_large_hash_makes_room(disk):

@@ -323,6 +323,17 @@ def test_values_are_read_by_neighbourhood_even_if_they_change(
     assert read == [(value.key, b"old") for value in values]
 
 
+@pytest.mark.parametrize("size", [200, 1100, 1900])
+def test_new_keys_fill_their_pages(harness: JournalHarness, size: int) -> None:
+    for number in range(3000):
+        harness.keyspace.set_string(0, b"%d" % number, bytes(size))
+    harness.commit()
+
+    assert harness.store.checkpoint(wait=True)
+
+    assert harness.store.image.used_bytes < 1.4 * 3000 * size
+
+
 def test_scattered_deletions_keep_few_pages_in_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, after_each_commit: Hook
 ) -> None:

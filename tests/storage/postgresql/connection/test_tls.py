@@ -23,7 +23,7 @@ def speaks_tls(url: str) -> bool:
 
 @pytest.mark.usefixtures("postgresql")
 @needs("openssl")
-def test_the_url_says_whom_to_trust(tmp_path: Path) -> None:
+def test_the_url_says_whom_to_trust(tmp_path: Path, monkeypatch) -> None:
     authority, other = Authority(tmp_path), Authority(tmp_path, "other")
     with TemporaryDirectory() as directory:  # PostgreSQL's own user has to read it
         certificate, key = (
@@ -39,3 +39,11 @@ def test_the_url_says_whom_to_trust(tmp_path: Path) -> None:
             assert speaks_tls(trusting + str(authority.file))
             with pytest.raises(PG_ERRORS, match="certificate verify failed"):
                 speaks_tls(trusting + str(other.file))
+
+            system = f"{postgres.url}?sslrootcert=system"
+            with pytest.raises(PG_ERRORS, match="certificate verify failed"):
+                speaks_tls(system)
+            monkeypatch.setenv("SSL_CERT_FILE", str(authority.file))
+            assert speaks_tls(system)
+            with pytest.raises(PG_ERRORS, match="Hostname mismatch"):
+                speaks_tls(system.replace("127.0.0.1", "localhost"))

@@ -1,0 +1,80 @@
+"""A password that changes under a running server is named, and its file mends that."""
+
+from contextlib import suppress
+
+import pytest
+from redis import ResponseError
+
+from felixresp.storage.postgresql.connection import backoff
+from tests.support.postgresql import DISCONNECT_OTHERS, execute, store_flags
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import until
+from tests.tools.overview.conftest import Tools
+from tests.tools.web.reader import Reader
+
+
+@pytest.fixture
+def server(login, tmp_path):
+    login.set_password("old")
+    login.write_password("old")
+    with ServerProcess.start(tmp_path, *store_flags(login.url)) as server:
+        yield server
+
+
+def logged(server, *words):
+    return sum(all(each in line for each in words) for line in server.lines)
+
+
+@pytest.mark.slow
+def test_checkpoints_that_fail_show_everywhere(login, server, capsys):
+    with Reader(server.url) as reader:
+        tools = Tools(server.port, reader, capsys)
+        tools.ask("SET job 1")
+        login.set_password("new")
+        for _ in range(2):
+            with pytest.raises(ResponseError, match="password authentication failed"):
+                tools.ask("SAVE")
+
+        assert tools.ask("SET job 2")
+        info = tools.redis.info("persistence")
+        assert info["rdb_last_bgsave_status"] == "err"
+        assert info["aof_last_write_status"] == "ok"
+        assert "\nfelixresp_checkpoint_failures 0" not in tools.page("/metrics").html
+        for text in (tools.call("queues", 3), tools.page("/").text):
+            assert "Checkpoints fail" in text
+            assert "password authentication failed" in text
+            assert "refuses writes" not in text
+
+        login.write_password("new")
+
+        until(lambda: logged(server, "checkpoints succeed again"))
+        assert logged(server, "checkpoints fail", str(login.file)) == 1
+        assert tools.redis.info("persistence")["rdb_last_bgsave_status"] == "ok"
+        assert "\nfelixresp_checkpoint_failures 0" in tools.page("/metrics").html
+        assert "Checkpoints" not in tools.call("queues")
+
+
+@pytest.mark.slow
+def test_an_outage_gets_its_real_cause_after_its_first(login, server):
+    login.set_password("new")
+    execute(login.admin_url, DISCONNECT_OTHERS)
+
+    until(lambda: logged(server, "does not answer", "password authentication failed"))
+    login.write_password("new")
+
+    until(lambda: logged(server, "PostgreSQL answers again"))
+
+
+def test_attempts_back_off_to_their_limit_and_start_over(monkeypatch):
+    pauses, attempts = backoff.Backoff(), []
+    for tick in range(600):
+        monkeypatch.setattr(backoff, "boot_seconds", lambda tick=tick: tick / 8)
+        with suppress(ConnectionRefusedError):
+            pauses.begin_attempt()
+            attempts.append(tick / 8)
+            pauses.note_failure(ConnectionRefusedError(), 2)
+
+    assert attempts[:3] == [0, 0.125, 0.25]
+    assert attempts[-1] - attempts[-2] == 2
+    pauses.note_success()
+    pauses.begin_attempt()
