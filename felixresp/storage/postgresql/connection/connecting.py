@@ -184,7 +184,9 @@ class Address:
                 tries -= 1
                 if not tries:
                     pool = (
-                        "; the proxy's pool may be too small" if self.has_proxy else ""
+                        "; the proxy may have no session to give"
+                        if self.has_proxy
+                        else ""
                     )
                     msg = f"the attempt to connect timed out{pool}"
                     raise TimeoutError(msg) from None

@@ -61,7 +61,7 @@ _VERIFY = (
     " or sslrootcert=FILE"
 )
 _USE_PASSWORD = "remove it, and give a password or a client certificate"
-_USE_SSLMODE = "replace it with sslmode=require"
+_USE_SSLMODE = "replace it with sslmode, such as sslmode=require"
 LACKING: Final = {
     "channel_binding": Lacking(_VERIFY, ("disable", "prefer"), "PGCHANNELBINDING"),
     "gssencmode": Lacking(_VERIFY, ("disable", "prefer"), "PGGSSENCMODE"),

@@ -127,9 +127,10 @@ class Url:
         ):
             if found := _HOST.fullmatch(each):
                 host = unquote(found[1] or found[2] or "")
-                is_socket = not host or host.startswith("/")
                 port = found[3] or default_port or "5432"
-                yield "localhost" if is_socket else host, port, database, user
+                if not host or host.startswith("/"):
+                    yield "localhost", port, database, user
+                yield host, port, database, user
 
     def _tls_file(self, name: str) -> str | None:
         default = _in_home(f".postgresql/{_TLS_FILES[name]}")
@@ -159,7 +160,12 @@ def _read_service(service: str) -> dict[str, str]:
         msg = f"{path} must have each [SERVICE] once, and each NAME=VALUE once below it"
         raise BadOption(msg) from None
     options = services.items(service) if services.has_section(service) else []
-    return {name: value for name, value in options if value and name in _FROM_SERVICE}
+    # asyncpg, which used to read this file, needs a % doubled.
+    return {
+        name: value.replace("%%", "%")
+        for name, value in options
+        if value and name in _FROM_SERVICE
+    }
 
 
 def _in_home(name: str) -> str:

@@ -6,11 +6,15 @@ import pytest
 from redis import ResponseError
 
 from felixresp.storage.postgresql.connection import backoff
-from tests.support.postgresql import DISCONNECT_OTHERS, execute, store_flags
+from tests.support.postgresql import DISCONNECT_OTHERS, execute, query, store_flags
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import until
 from tests.tools.overview.conftest import Tools
 from tests.tools.web.reader import Reader
+
+# For heartbeats, reads, settings and commits.
+COMMITS_CONNECTED = """select count(*) >= 4 from pg_stat_activity
+    where usename = current_database() and now() - backend_start > '0.3 s'"""
 
 
 @pytest.fixture
@@ -29,7 +33,7 @@ def logged(server, *words):
 def test_checkpoints_that_fail_show_everywhere(login, server, capsys):
     with Reader(server.url) as reader:
         tools = Tools(server.port, reader, capsys)
-        tools.ask("SET job 1")
+        until(lambda: query(login.admin_url, COMMITS_CONNECTED) == [(True,)])
         login.set_password("new")
         for _ in range(2):
             with pytest.raises(ResponseError, match="password authentication failed"):
