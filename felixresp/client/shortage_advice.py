@@ -41,36 +41,33 @@ class Advice:
 
 def advise(health: StoreHealth, url: ServerUrl) -> list[Advice]:
     """Return one piece of advice for each cause, with the fullest shard's figures."""
-    # A journal that no checkpoint shortens is reported as a full disk.
-    failing = {row.shard for row in health.checkpoint_errors}
-    full = [
-        one for one in health.full if one.cause != "disk" or one.shard not in failing
-    ]
-    by_cause = ([one for one in full if one.cause == cause] for cause in _TITLES)
-    found = [_advice(alike, url) for alike in by_cause if alike]
-    if failing:
-        refuses = len(full) < len(health.full)
-        found.append(_checkpoint_advice(health, refuses_writes=refuses))
-    return found
+    by_cause = {
+        cause: [one for one in health.full if one.cause == cause] for cause in _TITLES
+    }
+    checkpoints = []
+    if shards := sum(health.checkpoint_errors.values()):
+        # A journal that no checkpoint shortens is reported as a full disk.
+        if refuses := 0 < len(by_cause["disk"]) <= shards:
+            del by_cause["disk"]
+        error = min(health.checkpoint_errors)
+        checkpoints.append(_checkpoint_advice(error, shards, refuses_writes=refuses))
+    return [_advice(alike, url) for alike in by_cause.values() if alike] + checkpoints
 
 
-def _checkpoint_advice(health: StoreHealth, *, refuses_writes: bool) -> Advice:
-    first = health.checkpoint_errors[0]
-    title = _with_shards("Checkpoints fail", first.shard, len(health.checkpoint_errors))
-    error = "".join(char if char.isprintable() else " " for char in first.error)
+def _checkpoint_advice(error: str, shards: int, *, refuses_writes: bool) -> Advice:
+    title = "Checkpoints fail" + (f" in {shards} shards" if shards > 1 else "")
+    error = "".join(char if char.isprintable() else " " for char in error)
     effect = _REFUSED if refuses_writes else "Writes go on until the journal is full."
     return Advice(title, f"{effect} The cause: {error}", (), refuses_writes)
 
 
-def _with_shards(title: str, shard: int | None, count: int) -> str:
-    if shard is not None:
-        title += f" in shard {shard}"
-    return f"{title} and {count - 1} more" if count > 1 else title
-
-
 def _advice(alike: Sequence[Shortage], url: ServerUrl) -> Advice:
     worst = max(alike, key=lambda shortage: shortage.used)
-    title = _with_shards(_TITLES[worst.cause], worst.shard, len(alike))
+    title = _TITLES[worst.cause]
+    if worst.shard is not None:
+        title += f" in shard {worst.shard}"
+    if len(alike) > 1:
+        title += f" and {len(alike) - 1} more"
     if worst.cause == "maxmemory":
         text = f"{_usage(worst)} {_REFUSED}"
         remedies = list(_remedies(worst))

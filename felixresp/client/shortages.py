@@ -27,17 +27,10 @@ class Shortage:
 
 
 @dataclass(frozen=True, slots=True)
-class CheckpointError:
-    """Why checkpoints fail, if not for a shortage."""
-
-    shard: int | None = None
-    error: str = ""
-
-
-@dataclass(frozen=True, slots=True)
 class StoreHealth:
     full: Sequence[Shortage] = ()
-    checkpoint_errors: Sequence[CheckpointError] = ()  # Empty before 0.6.0.
+    # The number of shards by error, other than a shortage. Empty before 0.6.0.
+    checkpoint_errors: Mapping[str, int] = field(default_factory=dict)
 
 
 def read_shortages(reply: Any) -> StoreHealth:

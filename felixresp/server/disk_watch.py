@@ -23,9 +23,10 @@ class DiskWatch:
     def note_checkpoints(self, store: Store) -> None:
         """In PostgreSQL they may fail while writes go on."""
         error = self._space.checkpoint_error = store.statistics.checkpoint_error
-        if not store.statistics.checkpoint_failures and self._logged_errors.clear():
-            log_line("checkpoints succeed again", "info")
-        elif error and not self._space.full and self._logged_errors.is_new(error):
+        if not error:
+            if self._logged_errors.clear() and not store.statistics.checkpoint_failures:
+                log_line("checkpoints succeed again", "info")
+        elif not self._space.full and self._logged_errors.is_new(error):
             log_line(f"checkpoints fail: {error}", "error")
 
     def note_full(self, store: Store, now_ms: int) -> None:

@@ -20,14 +20,10 @@ def shortages(ctx: Context) -> list[Reply]:
     return [_row(ctx, cause) for cause in causes]
 
 
-def checkpoint_errors(ctx: Context) -> list[Reply]:
-    """Return this shard's row, if it has one."""
-    shard, error = ctx.client.shard, ctx.space.checkpoint_error[:_ERROR_MAX]
-    row = (
-        (b"shard", None if shard is None else shard.id),
-        (b"error", error.encode(errors="replace")),
-    )
-    return [Map(row)] if error else []
+def checkpoint_errors(ctx: Context) -> Map:
+    """Return the number of shards by error. Routers of any release add such maps."""
+    error = ctx.space.checkpoint_error[:_ERROR_MAX].encode(errors="replace")
+    return Map(((error, 1),) if error else ())
 
 
 def _row(ctx: Context, cause: bytes) -> Map:

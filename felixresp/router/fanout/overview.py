@@ -96,7 +96,7 @@ class _Overview:
             elif name == b"worst":
                 order = _stream_order(b"state")
                 merged[name] = yield from self._page(answers, (name,), order)
-            elif name in (b"full", b"checkpoint-errors"):
+            elif name == b"full":
                 rows = [row for value in values for row in replies.items(value)]
                 merged[name] = replies.array(rows)
             elif name == b"lists":
