@@ -240,7 +240,7 @@ class CheckpointFile:
 
         Must not be called during a read.
         """
-        if self._is_deleted:
+        if self.is_deleted:
             return
         with self._writing:  # The failed thread may still be cleaning up.
             self._env.close()
@@ -255,14 +255,14 @@ class CheckpointFile:
 
         Does nothing while a long-running reader is open. Raises StoreError.
         """
-        if self._readers or self._is_deleted:
+        if self._readers or self.is_deleted:
             return
         with self._writing:
             self._env.close()
             self._open_file()
 
     @property
-    def _is_deleted(self) -> bool:
+    def is_deleted(self) -> bool:
         """Then it must stay open: closing it would lose the data."""
         return not os.path.lexists(self._file)
 
@@ -309,7 +309,7 @@ class CheckpointFile:
         try:
             return begin(buffers=buffers)
         except lmdb.PanicError:
-            if self._is_deleted:
+            if self.is_deleted:
                 raise
             self.renew()
             return self._begin(buffers=buffers)
@@ -536,7 +536,7 @@ class CheckpointFile:
         """Write all of the block's records, or none. Raises WriteFailed."""
         if self._refusal:
             raise WriteFailed(self._refusal)
-        if self._is_deleted:
+        if self.is_deleted:
             msg = (
                 f"{self._file} was deleted or moved; put it back, or save the data with"
                 " felixresp copy before this server stops"
