@@ -17,6 +17,7 @@ from felixresp.system.files import punch_holes
 # LMDB lists a freed page in 8 bytes, and may write that list more than once.
 FREE_LIST_PART: Final = 128
 _DEFERRED_BYTES: Final = 16  # A slice's key in a list, whose page may be half empty.
+_ONLY_IN_MEMORY_BYTES: Final = 260  # What a key takes there beyond its record.
 
 Table = Mapping[str, int]  # LMDB's statistics.
 
@@ -42,10 +43,11 @@ def copied_bytes(tables: Mapping[str, Table]) -> int:
     return total - backlog - large * 3 // 4 + lists + used_bytes(tables["deltas"])
 
 
-def sparse_bytes(values: Table, records_bytes: int) -> int:
-    """Return what a rewrite saves at least in the pages of ``values``, given an upper
-    bound of its records. Appended pages are about two thirds full at worst."""
-    return max(values["leaf_pages"] * values["psize"] - records_bytes * 3 // 2, 0)
+def sparse_bytes(values: Table, data_bytes: int) -> int:
+    """Estimate what a rewrite saves in the pages of ``values``, from the size of their
+    keys in memory. Even appended pages may be a quarter empty."""
+    records_bytes = max(data_bytes - values["entries"] * _ONLY_IN_MEMORY_BYTES, 0)
+    return max(values["leaf_pages"] * values["psize"] - records_bytes * 4 // 3, 0)
 
 
 def has_readers(env: lmdb.Environment) -> bool:

@@ -57,6 +57,7 @@ class LostLetters:
                     text = (
                         f"any {self._what} among the entries {among} count as finished"
                     )
+                    text += "; read them before retention or a trim deletes them"
                     self._report.add(UNKNOWN, f"{name_group(group)}: {text}")
 
     def _candidates(self, group: Group, ranges: Iterable[Range]) -> Iterator[EntryID]:
