@@ -19,7 +19,8 @@ from felixresp.storage.formats.codec import encode_changes
 from felixresp.storage.local.store import JournalStore
 from tests.storage.harness import small
 from tests.storage.postgresql.harness import PostgresHarness
-from tests.storage.repair.samples import Layout, check, contents, repair
+from tests.storage.repair.ledger import check
+from tests.storage.repair.samples import Layout, contents, repair
 from tests.storage.repair.test_command import data_of, refusal
 from tests.support.postgresql import execute
 from tests.support.server_process import ServerProcess
