@@ -107,6 +107,26 @@ def test_a_full_disk_is_told(capsys):
             assert "The disk is full" in text
 
 
+@pytest.mark.parametrize("is_writable", [True, False])
+def test_checkpoints_that_fail_are_told_and_no_full_disk(capsys, is_writable):
+    store = MemoryStore(Settings())
+    with (
+        RunningServer(store) as running,
+        Reader(f"redis://127.0.0.1:{running.port}") as reader,
+    ):
+        store.writable = lambda: is_writable
+        store.statistics.checkpoint_failures = 7
+        store.statistics.checkpoint_error = "a wrong <password>"
+        running.until(lambda s: s.check_disk_space() or s.space.checkpoint_error)
+        tools = Tools(running.port, reader, capsys)
+
+        for text in (tools.call("queues", 3), tools.page("/").text):
+            assert "a wrong <password>" in text
+            assert "The disk is full" not in text
+            assert ("refuses writes" in text) != is_writable
+        assert "\nfelixresp_checkpoint_failures 7" in tools.page("/metrics").html
+
+
 def test_an_older_server_is_asked_for_info_and_offered_no_newer_setting():
     info = "shards:2\r\nmaxmemory:4194304\r\nused_memory_counted:6000000\r\n"
     replies = {"XOVERVIEW": ReplyError("ERR syntax error"), "INFO": info}

@@ -3,14 +3,13 @@
 from contextlib import suppress
 
 import pytest
-from redis import ResponseError
+from redis import Redis, ResponseError
 
 from felixresp.storage.postgresql.connection import backoff
+from tests.support import fork_server
 from tests.support.postgresql import DISCONNECT_OTHERS, execute, query, store_flags
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import until
-from tests.tools.overview.conftest import Tools
-from tests.tools.web.reader import Reader
 
 # For heartbeats, reads, settings and commits.
 COMMITS_CONNECTED = """select count(*) >= 4 from pg_stat_activity
@@ -30,32 +29,27 @@ def logged(server, *words):
 
 
 @pytest.mark.slow
-def test_checkpoints_that_fail_show_everywhere(login, server, capsys):
-    with Reader(server.url) as reader:
-        tools = Tools(server.port, reader, capsys)
+def test_checkpoints_that_fail_are_reported_until_the_file_is_right(login, server):
+    with Redis(port=server.port) as client:
         until(lambda: query(login.admin_url, COMMITS_CONNECTED) == [(True,)])
         login.set_password("new")
         for _ in range(2):
             with pytest.raises(ResponseError, match="password authentication failed"):
-                tools.ask("SAVE")
+                client.save()
 
-        assert tools.ask("SET job 2")
-        info = tools.redis.info("persistence")
-        assert info["rdb_last_bgsave_status"] == "err"
-        assert info["aof_last_write_status"] == "ok"
-        assert "\nfelixresp_checkpoint_failures 0" not in tools.page("/metrics").html
-        for text in (tools.call("queues", 3), tools.page("/").text):
-            assert "Checkpoints fail" in text
-            assert "password authentication failed" in text
-            assert "refuses writes" not in text
+        assert client.set("job", 1)
+        assert client.info()["rdb_last_bgsave_status"] == "err"
+        assert client.info()["aof_last_write_status"] == "ok"
+        queues = fork_server.run("queues", "--url", server.url)
+        assert queues.returncode == 3
+        assert "password authentication failed" in " ".join(queues.stdout.split())
 
         login.write_password("new")
 
         until(lambda: logged(server, "checkpoints succeed again"))
         assert logged(server, "checkpoints fail", str(login.file)) == 1
-        assert tools.redis.info("persistence")["rdb_last_bgsave_status"] == "ok"
-        assert "\nfelixresp_checkpoint_failures 0" in tools.page("/metrics").html
-        assert "Checkpoints" not in tools.call("queues")
+        assert client.info()["rdb_last_bgsave_status"] == "ok"
+        assert fork_server.run("queues", "--url", server.url).returncode == 0
 
 
 @pytest.mark.slow
