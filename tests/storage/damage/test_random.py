@@ -22,7 +22,7 @@ from tests.support.server_process import DidNotStart, ServerProcess
 from tests.support.wire import Wire
 
 ROUNDS = int(os.environ.get("FELIXRESP_DAMAGE_ROUNDS", rounds(2)))
-LOSS = re.compile(r"dropped:|repeated:|rebuilt:|are lost")
+LOSS = re.compile(r"dropped:|repeated:|rebuilt:|unknown:|are lost")
 UNKNOWN_KEYS = re.compile(r"unreadable keys|recovered:")
 
 
@@ -107,11 +107,14 @@ def test_damage_is_never_silent(kind, round_, originals, tmp_path):
     print(*said, sep="\n")
     # What has lost its name comes back under another, but never as finished.
     known = {fact[1:] for fact in before}
+    # Only a dead letter may count as finished. Its loss must be named, like any other.
+    letters = {(fact.key, fact.id) for fact in before - after if "dead" in fact.kind}
     assert not sorted(
         fact
         for fact in after - before
         if not ("recovered:" in fact.key and fact[1:] in known)
         and not fact.id.startswith(b"recovered:")
+        and not (fact.kind == "finished" and (fact.key, fact.id) in letters)
     )[:5]
     keys, checkpointed = {fact.key for fact in after}, originals["stopped"][1]
     assert not sorted(
