@@ -29,5 +29,5 @@ class Backoff:
         self._pause_s = min((now_s - self._since_s) * _SHARE, pause_max_s)
         self._error = error
 
-    def note_success(self) -> None:
+    def reset(self) -> None:
         self._error = None

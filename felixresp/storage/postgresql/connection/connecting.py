@@ -126,7 +126,7 @@ class Address:
         self._parts = before, hosts.split(","), after
         self._allowed = allowed
         self.has_proxy = _PROXY in allowed
-        self._backoff = Backoff()
+        self.backoff = Backoff()
         self._has_worked = False
         self._unsafe = {n: row for n, row in _UNSAFE.items() if n not in allowed}
         # The URL may hold a password, also among its parameters.
@@ -155,7 +155,7 @@ class Address:
         settings = {**_SESSION, "search_path": self.schema, **settings}
         if _SYNCHRONOUS_COMMIT not in self._allowed:
             settings[_SYNCHRONOUS_COMMIT] = "on"
-        self._backoff.begin_attempt()
+        self.backoff.begin_attempt()
         try:
             connection = await self._connect_any(timeout_s, settings)
         except TimeoutError:  # That was pause enough.
@@ -163,9 +163,9 @@ class Address:
         except PG_ERRORS as error:
             is_login = isinstance(error, LoginFailed)
             pause_max_s = _LOGIN_PAUSE_MAX_S if is_login else _PAUSE_MAX_S
-            self._backoff.note_failure(error, pause_max_s)
+            self.backoff.note_failure(error, pause_max_s)
             raise
-        self._backoff.note_success()
+        self.backoff.reset()
         self._has_worked = True
         return connection
 

@@ -53,11 +53,16 @@ def test_checkpoints_that_fail_are_reported_until_the_file_is_right(login, serve
 
 
 @pytest.mark.slow
-def test_an_outage_gets_its_real_cause_after_its_first(login, server):
+def test_an_outage_gets_its_real_cause_after_its_first(guarded, login, server):
     login.set_password("new")
     execute(login.admin_url, DISCONNECT_OTHERS)
 
-    until(lambda: logged(server, "does not answer", "password authentication failed"))
+    cause = "does not answer", "password authentication failed"
+    until(lambda: logged(server, *cause))
+    guarded.stop("immediate")
+    until(lambda: logged(server, "does not answer", "ConnectionRefusedError"))
+    guarded.start()
+    until(lambda: logged(server, *cause) > 1)
     login.write_password("new")
 
     until(lambda: logged(server, "PostgreSQL answers again"))
@@ -74,5 +79,5 @@ def test_attempts_back_off_to_their_limit_and_start_over(monkeypatch):
 
     assert attempts[:3] == [0, 0.125, 0.25]
     assert attempts[-1] - attempts[-2] == 2
-    pauses.note_success()
+    pauses.reset()
     pauses.begin_attempt()
