@@ -122,6 +122,13 @@ class ServerProcess:
     def url(self) -> str:
         return f"redis://{HOST}:{self.port}"
 
+    def memory_bytes(self, field: str) -> int:
+        """A size from the kernel's status of the process, such as VmData."""
+        # A fork also has all that earlier tests made the fork server import.
+        assert not isinstance(self.process, Forked), "start it with fork=False"
+        status = Path(f"/proc/{self.pid}/status").read_text()
+        return int(status.partition(f"{field}:")[2].split()[0]) * 1024
+
     def kill(self) -> None:
         """SIGKILL, as a crash; back when the process is gone."""
         self._end(signal.SIGKILL)

@@ -24,11 +24,6 @@ for at = 1, #due, 100 do redis.call('rpush', 'ready', unpack(due, at, at + 99)) 
 """
 
 
-def peak_bytes(server: ServerProcess) -> int:
-    status = Path(f"/proc/{server.pid}/status").read_text()
-    return int(status.partition("VmHWM:")[2].split()[0]) * 1024
-
-
 @pytest.mark.slow
 def test_moved_jobs_are_copied_only_into_lua_and_the_list(tmp_path: Path) -> None:
     flags = "--checkpoint-bytes=1gb", "--journal-max-bytes=4gb"  # So none begins.
@@ -38,12 +33,12 @@ def test_moved_jobs_are_copied_only_into_lua_and_the_list(tmp_path: Path) -> Non
     ):
         for first in range(0, JOBS, 100):
             client.call("EVAL", FILL, 0, first)
-        before_bytes = peak_bytes(server)
+        before_bytes = server.memory_bytes("VmHWM")
 
         client.call("EVAL", MOVE, 0)
 
         assert client.call("LLEN", "ready") == JOBS
-        assert peak_bytes(server) - before_bytes < 2.7 * JOBS_BYTES
+        assert server.memory_bytes("VmHWM") - before_bytes < 2.7 * JOBS_BYTES
 
 
 def test_a_reply_may_be_as_large_as_the_heap_and_is_freed_there() -> None:

@@ -168,7 +168,7 @@ def test_a_server_saves_stops_and_starts_within_the_limit_that_it_ran_in(
     def start(limit_bytes: int = 0) -> ServerProcess:
         wrapper = ["prlimit", f"--data={limit_bytes}"] if limit_bytes else []
         flags = ["--checkpoint-bytes", "1gb", "--journal-segment-bytes", "4mb"]
-        return ServerProcess.start(tmp_path, *flags, wrapper=wrapper)
+        return ServerProcess.start(tmp_path, *flags, wrapper=wrapper, fork=False)
 
     def fill(server: ServerProcess, word: bytes) -> None:
         with Wire(server.port) as client:
@@ -178,8 +178,7 @@ def test_a_server_saves_stops_and_starts_within_the_limit_that_it_ran_in(
 
     with start() as server:
         fill(server, b"a")
-        status = Path(f"/proc/{server.pid}/status").read_text()
-    ran_bytes = int(status.partition("VmData:")[2].split()[0]) * 1024
+        ran_bytes = server.memory_bytes("VmData")
 
     with pytest.raises(DidNotStart, match="out of memory; raise the memory limit"):
         start(ran_bytes - 50 * MiB)
