@@ -28,6 +28,7 @@ from felixresp.storage.postgresql.shards.shard_table import (
     check_connections,
 )
 from felixresp.storage.survey import Survey
+from felixresp.system.out_of_memory import describe_error
 
 _ATTEMPTS: Final = 5  # For each split.
 _RETRY_S: Final = 1.0
@@ -112,8 +113,7 @@ async def _check_places(
                 await check_connections(link, count, nodes)
                 outdated = not place and await is_outdated(link)
             except PG_ERRORS as error:
-                msg = f"cannot use {link.address.shown}: {_text(error)}"
-                raise StoreError(msg) from error
+                raise StoreError(link.address.describe_failure(error)) from error
         if outdated:
             msg = "the tables are those of an earlier release; start a node first"
             raise StoreError(msg)
@@ -133,7 +133,7 @@ async def _split(
                 await split.run()
                 break
             except (Outdated, *PG_ERRORS) as error:
-                failure = f"splitting shard {parent.id} failed: {_text(error)}"
+                failure = f"splitting shard {parent.id} failed: {describe_error(error)}"
                 if not attempts_left or isinstance(error, Denied | DiskFull):
                     msg = f"{failure}; nothing is lost: run this again to go on"
                     raise StoreError(msg) from error
@@ -147,7 +147,3 @@ async def _split(
         f" {new.id}: copied {split.clone.copied_bytes / MiB:.0f} MiB in"
         f" {seconds() - began_s:.1f} s"
     )
-
-
-def _text(error: Exception) -> str:
-    return str(error) or repr(error)

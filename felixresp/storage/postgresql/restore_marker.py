@@ -82,5 +82,4 @@ class MarkerRow:
         try:
             return self._io.call(link.retry(job, _RETRY_S, (*MISCONFIGURED, DiskFull)))
         except PG_ERRORS as error:
-            msg = f"cannot use {link.address.shown}: {str(error) or repr(error)}"
-            raise StoreError(msg) from error
+            raise StoreError(link.address.describe_failure(error)) from error

@@ -22,6 +22,7 @@ from felixresp.storage.postgresql.checkpoint.record_table import (
 )
 from felixresp.storage.postgresql.connection.connecting import PG_ERRORS
 from felixresp.storage.postgresql.connection.link import Link, Links
+from felixresp.system.out_of_memory import describe_error
 
 _SILENCE_S: Final = 15.0
 _SESSION: Final = {
@@ -57,7 +58,7 @@ class BackupReader:
                     yield from writer.add(name, iter(rows))
             yield writer.end()
         except PG_ERRORS as error:
-            msg = f"{place} does not answer: {str(error) or repr(error)}"
+            msg = f"{place} does not answer: {describe_error(error)}"
             raise NoAnswer(msg) from error
         finally:
             reading.cancel()

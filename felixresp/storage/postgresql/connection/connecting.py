@@ -19,6 +19,7 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.backoff import Backoff
 from felixresp.storage.postgresql.connection.password_file import Password
 from felixresp.storage.postgresql.connection.url import BadOption, Url
+from felixresp.system.out_of_memory import describe_error
 
 if TYPE_CHECKING:
     from felixresp.storage.postgresql.connection.link import Link
@@ -143,6 +144,9 @@ class Address:
             in_query = parse_qs(url.query).get("password", [""])[-1]
             address._password = unquote(url.password or "") or in_query
         return address
+
+    def describe_failure(self, error: Exception) -> str:
+        return f"cannot use {self.shown}: {describe_error(error)}"
 
     @property
     def durable_sql(self) -> str:
