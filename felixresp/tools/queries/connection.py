@@ -144,7 +144,7 @@ class Client:
             return "" if has_ca else "; for your own CA, add ?ssl_ca_certs=FILE"
         is_closed = isinstance(error, ConnectionResetError) or str(error) == _CLOSED
         if is_closed and self.url.scheme == "redis" and not self._has_answered:
-            return "; if the server uses TLS, write rediss://"
+            return "; if the server uses TLS, write rediss://, or else see its log"
         return ""
 
     def _raise_last_error(self) -> None:

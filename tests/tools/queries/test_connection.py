@@ -42,7 +42,10 @@ def answering(*answers: bytes) -> Iterator[str]:
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        (b"", f"{CLOSED}; if the server uses TLS, write rediss://"),
+        (
+            b"",
+            f"{CLOSED}; if the server uses TLS, write rediss://, or else see its log",
+        ),
         (b"$5\r\nPO", CLOSED),
         (b"*2\r\n+PONG\r\n", CLOSED),
         (b"HTTP/1.1 400 Bad Request\r\n\r\n", OTHER),
