@@ -2,7 +2,7 @@
 
 import os
 import shutil
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -11,6 +11,7 @@ import pytest
 from felixresp.storage.base import StoreError
 from felixresp.storage.local.lmdb_file import database_path
 from tests.shards.grow.test_directory import filled, opened
+from tests.storage.harness import JournalHarness, small
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import until
 from tests.support.wire import Refused, Wire
@@ -27,11 +28,11 @@ def denied(directory, path):
         return
     for each in {directory, *directory.rglob("*")} - {path}:
         shutil.chown(each, USER)
-    os.seteuid(USER)
+    os.setresuid(USER, USER, 0)
     try:
         yield f"belongs to root, and this process runs as {USER}: run `chown -R {USER} "
     finally:
-        os.seteuid(0)
+        os.setresuid(0, 0, 0)
 
 
 @pytest.mark.parametrize("name", ["lock", "lmdb/lock.mdb", "lmdb/data.mdb"])
@@ -46,6 +47,25 @@ def test_a_wrong_owner_is_named(name):
             opened(directory)
 
     assert "space" not in str(raised.value)
+
+
+def test_a_segment_that_cannot_be_recycled_is_deleted():
+    settings = small(checkpoint_bytes=2**30)
+    with (
+        TemporaryDirectory() as folder,
+        closing(JournalHarness(Path(folder), settings)) as harness,
+    ):
+        harness.open()
+        for _ in range(4):
+            harness.append(size=settings.journal_segment_bytes // 2)
+            harness.commit()
+            harness.store._preallocator.retry_now()  # It waits for the next segments.
+        used = sorted(harness.directory.glob("journal-*"))[1]  # The first is short.
+
+        with denied(Path(folder), used):
+            harness.checkpoint()
+
+            until(lambda: not used.exists())
 
 
 @pytest.mark.slow
@@ -78,3 +98,13 @@ def test_a_database_that_is_moved_away_is_not_created_again(tmp_path):
         assert not path.exists()
         moved.rename(path)
         assert wire.call("SAVE") == b"OK"
+
+
+@pytest.mark.slow
+def test_a_deleted_database_is_reported_before_a_checkpoint_is_due(tmp_path):
+    flags = "--checkpoint-seconds", "3600"
+    with ServerProcess.start(tmp_path, *flags) as server, Wire(server.port) as wire:
+        wire.call("SET", "job", "1")
+        database_path(tmp_path).unlink()
+
+        until(lambda: any("was deleted or moved" in line for line in server.lines))

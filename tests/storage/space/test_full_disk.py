@@ -166,12 +166,13 @@ def test_maxmemory_holds_on_a_full_disk(disk):
         assert store_results_until_refused(wire) < 1.2 * 2**20
 
 
-def test_half_empty_pages_are_packed_when_space_is_low(disk):
-    keys = [f"job:{n}" for n in range(18_000)]
+@pytest.mark.parametrize(("jobs", "size"), [(18_000, 1100), (72_000, 200)])
+def test_half_empty_pages_are_packed_when_space_is_low(disk, jobs, size):
+    keys = [f"job:{n}" for n in range(jobs)]
     with start(disk) as server, Wire(server.port) as wire:
-        wire.call_many([("HSET", key, "data", JOB[:1100]) for key in keys])
+        wire.call_many([("HSET", key, "data", JOB[:size]) for key in keys])
         wire.call("SAVE")
-        wire.call("DEL", *keys[1::3], *keys[2::3])  # One is left in each page.
+        wire.call("DEL", *keys[1::3], *keys[2::3])  # No page becomes empty.
         wire.call("SAVE")
         disk.fill()
         wire.call("SAVE")

@@ -125,6 +125,10 @@ def test_checkpoints_that_fail_are_told_and_no_full_disk(capsys, is_writable):
             assert "The disk is full" not in text
             assert ("refuses writes" in text) != is_writable
         assert "\nfelixresp_checkpoint_failures 7" in tools.page("/metrics").html
+        # An older router can merge a field that it does not know only if it has counts.
+        reply = running.connect().call("XOVERVIEW", "FULL")
+        errors = reply[reply.index(b"checkpoint-errors") + 1]
+        assert errors == [b"a wrong <password>", 1]
 
 
 def test_an_older_server_is_asked_for_info_and_offered_no_newer_setting():

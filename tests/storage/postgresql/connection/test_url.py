@@ -71,6 +71,14 @@ def test_an_option_for_security_is_ignored_nowhere(postgres, monkeypatch, tmp_pa
     assert show("postgresql://?service=plain&channel_binding=prefer") == "felixresp"
 
 
+@pytest.mark.parametrize("written", ["5%", "5%%"], ids=["libpq", "earlier releases"])
+def test_a_service_file_may_have_a_percent_sign(monkeypatch, tmp_path, written):
+    (services := tmp_path / "services").write_text(f"[jobs]\npassword={written}\n")
+    monkeypatch.setenv("PGSERVICEFILE", str(services))
+
+    assert Url("postgresql://?service=jobs").password().text == "5%"
+
+
 @pytest.mark.parametrize(("given", "seconds"), [("", 5), ("0", 5), ("12", 12)])
 def test_the_timeout_is_never_endless(given, seconds):
     assert Url(f"postgresql://db/jobs?connect_timeout={given}").connect_max_s == seconds
@@ -101,6 +109,7 @@ def test_the_password_file_has_escapes(login, password, written):
         ("ann@other,db/jobs?", "first"),
         ("ann@[::1]/jobs?", "ipv6"),
         ("ann@/jobs?host=/run/postgresql&", "socket"),
+        ("bob@/jobs?host=/run/pool&", "directory"),
         ("bob@db/jobs?", ""),
     ],
 )
@@ -108,7 +117,8 @@ def test_the_first_matching_line_counts(tmp_path, url, password):
     (file := tmp_path / "passwords").touch(0o600)
     file.write_text(
         "# a comment\r\nbroken\ndb:5432:jobs:ann:first\r\ndb:5432:*:ann:second\n"
-        "db:6432:*:*:port\n\\:\\:1:*:*:*:ipv6\nlocalhost:*:*:*:socket"
+        "db:6432:*:*:port\n\\:\\:1:*:*:*:ipv6\n/run/pool:*:*:*:directory\n"
+        "localhost:*:*:ann:socket"
     )
 
     assert Url(f"postgresql://{url}passfile={file}").password().text == password
