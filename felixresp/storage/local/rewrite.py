@@ -31,6 +31,7 @@ _RETRY_MS_MAX: Final = 900_000  # up to this.
 _COPYING_MS: Final = 20  # How often to look at the copy.
 _WAITING_MS: Final = 1000
 _NO_SPACE: Final = "the journal needed the space; free some"
+_NO_ROOM_FOR_COPY: Final = "the copy has filled the disk; free some space"
 _TOO_BUSY: Final = "the journal grew too fast; raise checkpoint-bytes"
 _TRIM_MS: Final = 30_000  # Spare segments are kept for the writes of so long.
 
@@ -81,7 +82,15 @@ class Rewriter:
         self._asked_ms: int | None = None
         self._unused_ms: int | None = None  # Since when the file is too large.
         self._too_large = False
+        # The keys' size in memory, as of the running checkpoint and of the last one.
+        self._snapshot_bytes = self._stored_bytes = keyspace.data_bytes
         self.measure()
+
+    def note_snapshot(self) -> None:
+        self._snapshot_bytes = self._keyspace.data_bytes
+
+    def note_stored(self) -> None:
+        self._stored_bytes = self._snapshot_bytes
 
     def measure(self) -> None:
         """Count the file's free pages, after it has changed."""
@@ -128,8 +137,10 @@ class Rewriter:
         return space.lacks_for_copy(size_bytes) <= space.database_bytes
 
     def _copy_bytes(self) -> int:
-        sparse_bytes = self._database.sparse_bytes(self._keyspace.data_bytes)
-        return self._space.used_bytes - sparse_bytes
+        """A copy also has the keys whose deletion is not stored yet."""
+        if self._checkpointer.deleting:
+            return self._space.used_bytes
+        return self._space.used_bytes - self._database.sparse_bytes(self._stored_bytes)
 
     def _lacking_bytes(self) -> int:
         """The space that a copy lacks. The free pages are released if they have it."""
@@ -180,6 +191,8 @@ class Rewriter:
                 self._database.replace_by(copy)
             except (OSError, StoreError) as error:
                 failure = describe_error(error)
+        elif self._space.free_bytes() < MiB:  # LMDB calls a partial write an I/O error.
+            failure = _NO_ROOM_FOR_COPY
         self._end(failure)
         return 0
 

@@ -176,7 +176,7 @@ def test_half_empty_pages_are_packed_when_space_is_low(disk, jobs, size):
         wire.call("SAVE")
         disk.fill()
         wire.call("SAVE")
-        assert not is_taken(wire, "XADD", "jobs", "*", "job", JOB)
+        until(lambda: any("add data are refused" in line for line in server.lines))
 
         enqueue(wire, 10)
 

@@ -399,6 +399,32 @@ def test_a_copy_begins_only_if_it_leaves_room(
     assert done or "free some space" in drained.keyspace.ledger.notices[-1]
 
 
+@pytest.mark.slow
+def test_a_copy_needs_room_for_keys_whose_deletion_is_not_stored(harness):
+    delete = fill_keys(harness)
+    needed_bytes = harness.store._rewriter._copy_bytes
+
+    delete()
+    harness.commit()
+    assert needed_bytes() > 3_000_000
+
+    save(harness)
+    assert needed_bytes() < MiB
+
+
+@pytest.mark.slow
+def test_a_copy_that_fills_the_disk_says_so(drained, disk, monkeypatch):
+    monkeypatch.setattr(lmdb_copy, "_COPY", "sys.exit('Input/output error')")
+    begin_copy(drained)
+    disk.size_bytes = disk.used_bytes()
+
+    finish(drained)
+
+    notices = drained.keyspace.ledger.notices
+    assert any("the copy has filled the disk" in notice for notice in notices)
+    assert files(drained) == ["data.mdb", "lock.mdb"]
+
+
 def test_the_journal_takes_the_room_of_a_copy(
     drained: JournalHarness, disk: Watched, monkeypatch: pytest.MonkeyPatch
 ) -> None:
