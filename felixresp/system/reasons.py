@@ -23,6 +23,9 @@ class LoggedReasons:
         self._kinds.add(kind)
         return True
 
+    def forget(self, reason: str) -> None:
+        self._kinds.discard(_FIGURES.sub("", reason))
+
     def clear(self) -> bool:
         """The failure is over. Returns whether there was one."""
         had_any = bool(self._kinds)

@@ -1,11 +1,14 @@
 """A password that changes under a running server is named, and its file mends that."""
 
 from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
 from redis import Redis, ResponseError
 
 from felixresp.storage.postgresql.connection import backoff
+from felixresp.storage.postgresql.connection.connecting import Address, LoginFailed
+from felixresp.storage.postgresql.connection.link import Links
 from tests.support import fork_server
 from tests.support.postgresql import DISCONNECT_OTHERS, execute, query, store_flags
 from tests.support.server_process import ServerProcess
@@ -60,12 +63,32 @@ def test_an_outage_gets_its_real_cause_after_its_first(guarded, login, server):
     cause = "does not answer", "password authentication failed"
     until(lambda: logged(server, *cause))
     guarded.stop("immediate")
-    until(lambda: logged(server, "does not answer", "ConnectionRefusedError"))
-    guarded.start()
-    until(lambda: logged(server, *cause) > 1)
+    try:
+        until(lambda: logged(server, "does not answer", "ConnectionRefusedError"))
+        before = logged(server, *cause)
+    finally:
+        guarded.start()
+    until(lambda: logged(server, *cause) > before)
     login.write_password("new")
 
     until(lambda: logged(server, "PostgreSQL answers again"))
+
+
+def test_a_link_that_notices_late_does_not_hide_the_cause(caplog):
+    links, refusal = Links(Address("postgresql://db/jobs")), LoginFailed("password")
+    closed, reset = ConnectionError("closed"), ConnectionResetError("reset")
+
+    for error in (closed, closed, reset, closed):
+        links.note_failure(Mock(), error)
+        links.note_refusal(refusal)
+        links.note_failure(Mock(), refusal)
+
+    assert [line.args[0] for line in caplog.records] == [
+        closed,
+        refusal,
+        reset,
+        refusal,
+    ]
 
 
 def test_attempts_back_off_to_their_limit_and_start_over(monkeypatch):
