@@ -121,6 +121,7 @@ def test_checkpoints_that_fail_are_told_and_no_full_disk(capsys, is_writable):
         tools = Tools(running.port, reader, capsys)
 
         for text in (tools.call("queues", 3), tools.page("/").text):
+            assert "Checkpoints fail" in text
             assert "a wrong <password>" in text
             assert "The disk is full" not in text
             assert ("refuses writes" in text) != is_writable
@@ -129,6 +130,14 @@ def test_checkpoints_that_fail_are_told_and_no_full_disk(capsys, is_writable):
         reply = running.connect().call("XOVERVIEW", "FULL")
         errors = reply[reply.index(b"checkpoint-errors") + 1]
         assert errors == [b"a wrong <password>", 1]
+
+        store.writable = lambda: True
+        store.statistics.checkpoint_failures = 0
+        store.statistics.checkpoint_error = ""
+        running.until(lambda s: s.check_disk_space() or not s.space.checkpoint_error)
+
+        assert "Checkpoints" not in tools.call("queues")
+        assert "\nfelixresp_checkpoint_failures 0" in tools.page("/metrics").html
 
 
 def test_an_older_server_is_asked_for_info_and_offered_no_newer_setting():
