@@ -71,13 +71,13 @@ class EarlyExpiry:
 
     def _expire_or_set_aside(self, keyspace: Keyspace, result: String) -> bool:
         database, now_ms = keyspace.databases[result.db], keyspace.now_ms
-        index, expire_ms = database.results, float(result.expire_ms or 0)
-        index.candidates.remove(expire_ms, result.key)
+        index = database.results
+        index.candidates.discard(result)
         if not _has_ended(result):
             return False
         is_awaited = now_ms < self._awaited.get(hash(result.key), 0)
         if is_awaited or _chord_needs(database, result):
-            index.postponed.add(expire_ms, result.key)
+            index.postponed.add(result)
             return False
         keyspace.expire(result)
         return True
@@ -116,10 +116,9 @@ def _nearest_expiry(databases: list[Database], now_ms: int) -> String | None:
             index.candidates, index.postponed = index.postponed, index.candidates
             pause_ms = _RETRY_MS + index.candidates.count // _RETRIES_PER_MS
             index.retry_ms = now_ms + pause_ms
-        if index.candidates.count:
-            first = database[index.candidates.chunks[0].members[0]]
+        if (first := index.candidates.first()) is not None:
             assert isinstance(first, String)
-            if nearest is None or (first.expire_ms or 0) < (nearest.expire_ms or 0):
+            if nearest is None or first.expires_at_ms < nearest.expires_at_ms:
                 nearest = first
     return nearest
 

@@ -22,8 +22,8 @@ class Value:
     TYPE: ClassVar[bytes]  # Its name in TYPE and SCAN.
     EVENT_CLASS: ClassVar[str]  # Its letter in notify-keyspace-events.
     __slots__ = (
-        "blocks", "db", "epoch", "expire_ms", "key", "ledger", "number",
-        "position", "used_ms",
+        "blocks", "db", "epoch", "expires", "expires_at_ms", "is_result", "key",
+        "ledger", "number", "position", "used_ms",
     )  # fmt: skip
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
@@ -31,11 +31,22 @@ class Value:
         self.number = number
         self.db = db
         self.key = key
-        self.expire_ms: int | None = None
+        # Two fields, as the compiled core would need an object for an optional number.
+        self.expires = False
+        self.expires_at_ms = 0
+        self.is_result = False  # Whether its database's ResultIndex counts it.
         self.used_ms = 0
         self.epoch = -1  # The ledger's epoch at the last change.
         self.position = 0  # In its database's KeyOrder.
         self.blocks = 0  # Its share of its database's ``size_bytes``; see Database.
+
+    @property
+    def expire_ms(self) -> int | None:
+        return self.expires_at_ms if self.expires else None
+
+    @expire_ms.setter
+    def expire_ms(self, expire_ms: int | None) -> None:
+        self.expires, self.expires_at_ms = expire_ms is not None, expire_ms or 0
 
     def touch(self) -> None:
         """Mark the value dirty for the next snapshot. Call before every change."""

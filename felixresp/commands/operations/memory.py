@@ -15,13 +15,12 @@ from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, one_key
 from felixresp.config import MiB
-from felixresp.engine.keys.databases import Database
+from felixresp.engine.keys.databases import EXPIRY_BYTES, Database
 from felixresp.engine.keys.footprint import usage_bytes
 from felixresp.protocol.reply import OK, Map, Reply, Verbatim
 from felixresp.system import memory
 
 _SAMPLES = 5  # The number of stream nodes measured without SAMPLES.
-_EXPIRY_BYTES = 48  # Approximate overhead of an expiry.
 
 _REPORT_BYTES_MIN = 64 * MiB  # MEMORY DOCTOR's thresholds.
 _SYSTEM_SHARE_MAX = 0.8
@@ -31,7 +30,7 @@ _CLIENTS_SHARE_MAX = 0.25
 
 def index_bytes(database: Database) -> tuple[int, int]:
     """Return the sizes of a database's key index and expiry index."""
-    return database.table_bytes(), database.expiries.count * _EXPIRY_BYTES
+    return database.table_bytes(), database.expiries.count * EXPIRY_BYTES
 
 
 def usage(ctx: Context, args: Args) -> Reply:

@@ -82,11 +82,6 @@ class Ranking:
             self._join(at)
         return member
 
-    def has(self, score: float, member: bytes) -> bool:
-        chunk = self.chunks[self._limits.count_below(score, member)]
-        place = chunk.count_below(score, member)
-        return place < len(chunk.members) and chunk.members[place] == member
-
     def rank(self, score: float, member: bytes) -> i64:
         """Count the pairs below this one, which need not be there."""
         at = self._limits.count_below(score, member)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from felixresp.engine.collections.ranking import Ranking
+from felixresp.engine.keys.expiry_order import ExpiryOrder
 from felixresp.engine.strings.string_value import String
 from felixresp.engine.value import Value
 from felixresp.job_format import RESULT_KEY
@@ -18,10 +18,9 @@ def is_result_key(key: bytes) -> bool:
     return key.find(CELERY_RESULT) >= 0
 
 
-def is_result(value: Value) -> bool:
+def holds_result(value: Value) -> bool:
     """Tell whether a value belongs in the index. Steps are hashes, and so do not."""
-    expires = value.expire_ms is not None
-    return expires and type(value) is String and is_result_key(value.key)
+    return value.expires and type(value) is String and is_result_key(value.key)
 
 
 class ResultIndex:
@@ -33,17 +32,17 @@ class ResultIndex:
 
     def __init__(self) -> None:
         self.size_bytes = 0  # Also of those that must stay.
-        self.candidates = Ranking()
-        self.postponed = Ranking()  # Somebody needed them at the last look.
+        self.candidates = ExpiryOrder()
+        self.postponed = ExpiryOrder()  # Somebody needed them at the last look.
         self.retry_ms = 0  # When these may be candidates again.
 
-    def add(self, expire_ms: float, key: bytes, size_bytes: int) -> None:
+    def add(self, value: Value, size_bytes: int) -> None:
         self.size_bytes += size_bytes
-        self.candidates.add(expire_ms, key)
+        self.candidates.add(value)
+        value.is_result = True
 
-    def remove(self, expire_ms: float, key: bytes, size_bytes: int) -> None:
+    def remove(self, value: Value, size_bytes: int) -> None:
         self.size_bytes -= size_bytes
-        if self.candidates.has(expire_ms, key):
-            self.candidates.remove(expire_ms, key)
-        elif self.postponed.has(expire_ms, key):
-            self.postponed.remove(expire_ms, key)
+        self.candidates.discard(value)
+        self.postponed.discard(value)
+        value.is_result = False

@@ -42,6 +42,9 @@ class String(Value):
             size += size // 8
         return TEXT_BYTES + size
 
+    def load(self, body: bytes) -> None:
+        self._data = body
+
     def snapshot(self) -> String:
         """Return a copy for a checkpoint."""
         copy = String(self.ledger, self.number, self.db, self.key)
