@@ -1,6 +1,6 @@
 """XOVERVIEW: every stream with its groups, worst first, and on request every list.
 
-There may be a million keys, so the command runs incrementally and other clients are
+There may be many of them, so the command runs incrementally and other clients are
 served between steps. The first pass keeps only each stream's sort key; the rows of the
 requested page are computed again.
 """
@@ -41,7 +41,6 @@ from felixresp.commands.reports.xoverview_queues import (
 )
 from felixresp.commands.reports.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.row import Row
-from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
@@ -201,23 +200,14 @@ class _Overview:
         self._list_count, self._unconsumed, self._list_sums = 0, 0, ListRow()
 
     def run(self) -> Steps:
-        options = self._options
-        # The scan leaves these out, as they may come and go while it runs.
-        in_use: dict[bytes, None] = {}
-        if options.lists and options.key is not None:
-            in_use[options.key] = None
-        elif options.lists:
-            in_use = yield from keys_in_use(self._ctx)
-        yield from self._add_lists(in_use)
+        if self._options.lists:
+            yield from self._add_all_lists()
         for keys in self._candidates():
             yield _KEYS // 10
             for stream in self._visible_streams(keys):
                 row = StreamRow(stream, self._now_ms)
                 yield from self._fill(row)
                 self._count(row)
-            if options.lists:
-                lists = filter(self._is_list, keys)
-                yield from self._add_lists([key for key in lists if key not in in_use])
             yield from self._page.compact()
             yield from self._worst.compact()
         return (yield from self._reply())
@@ -248,8 +238,14 @@ class _Overview:
             reply[b"figures"] = b"\n".join(self._figures)
         return Map(tuple(reply.items()))
 
-    def _is_list(self, key: bytes) -> bool:
-        return isinstance(self._keyspace.get(self._db, key), ListValue)
+    def _add_all_lists(self) -> Iterator[int]:
+        if self._options.key is not None:
+            yield from self._add_lists([self._options.key])
+            return
+        in_use = yield from keys_in_use(self._ctx)  # These may come and go meanwhile.
+        yield from self._add_lists(in_use)
+        for page in self._keyspace.databases[self._db].lists.pages():
+            yield from self._add_lists(key for key in page if key not in in_use)
 
     def _add_lists(self, keys: Iterable[bytes]) -> Iterator[int]:
         """Count and rank the lists that match and that the user may read."""
@@ -303,21 +299,15 @@ class _Overview:
         return Entries(len(rows), rows)
 
     def _candidates(self) -> Iterator[Sequence[bytes]]:
-        """Batches of keys. Only a search for lists has to scan those of other types."""
+        """Batches of the keys that may be wanted streams."""
         options, key = self._options, self._options.key
         may_have_partitions = key and options.by_queue and b"{" not in key
         if key is not None and not may_have_partitions:
             yield [key]
-        elif key is not None or not options.lists:
+        else:
             names = [each.key for each in self._keyspace.databases[self._db].streams]
             for at in range(0, len(names), _KEYS):
                 yield names[at : at + _KEYS]
-        else:
-            cursor, more = 0, True
-            while more:
-                cursor, keys = self._keyspace.scan(self._db, cursor, _KEYS)
-                more = cursor > 0
-                yield keys
 
     def _visible_streams(self, keys: Sequence[bytes]) -> Iterator[Stream]:
         """Yield the streams among ``keys`` that match and that the user may read."""
@@ -482,6 +472,6 @@ ROWS: tuple[Row, ...] = (
         " [COUNT count] [WORST count] [HOUR] [LISTS] [BYQUEUE] [FULL]",
         xoverview, -1, "readonly @stream @consume", None,
         "stream", "0.2.0",
-        "O(N) where N is the number of streams and groups; with LISTS, of keys",
+        "O(N) where N is the number of streams and groups, and with LISTS of lists",
         "Summarizes the streams and their groups, worst state first."),
 )  # fmt: skip

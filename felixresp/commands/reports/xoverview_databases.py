@@ -56,7 +56,8 @@ class _Report:
         for db, database in enumerate(ctx.keyspace.databases):
             if db != ctx.client.db and self._may_select(db):
                 yield from self._add(db, (one.key for one in list(database.streams)))
-                yield from self._add(db, awaited.get(db, {}) | database.lists.keys)
+                lists = awaited.get(db, {}) | database.list_queues.keys
+                yield from self._add(db, lists)
         rows = Entries(len(self._rows), self._rows)
         return report(ctx, (b"queues", rows), (b"truncated", self._truncated))
 

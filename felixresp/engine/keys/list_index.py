@@ -1,4 +1,4 @@
-"""The lists that may be queues, which a report finds without scanning all keys."""
+"""The lists that may be queues, for the report on other databases."""
 
 from __future__ import annotations
 

@@ -696,9 +696,7 @@ def test_it_goes_in_steps_that_do_not_grow(
 
 
 @pytest.mark.parametrize("options", [rb"jobs\*1", b"jobs*", rb"jobs\*1 LISTS BYQUEUE"])
-def test_only_a_search_for_lists_scans_other_keys(
-    driver: Driver, options: bytes
-) -> None:
+def test_other_keys_are_not_scanned(driver: Driver, options: bytes) -> None:
     for number in range(3000):
         driver.script(f"SET k{number} v")
     driver.script("XGROUP CREATE jobs*1 g 0 MKSTREAM")
@@ -707,7 +705,22 @@ def test_only_a_search_for_lists_scans_other_keys(
     among_all = dispatch(driver.context(), [b"XOVERVIEW", b"MATCH", b"jobs*", b"LISTS"])
 
     assert [as_dict(row)["key"] for row in as_dict(plain(answer))["rows"]] == ["jobs*1"]
-    assert isinstance(among_all, Unfinished)
+    assert not isinstance(among_all, Unfinished)
+
+
+def test_lists_may_come_and_go_meanwhile(driver):
+    for number in range(600):
+        driver.script(f"RPUSH l{number} a b")
+    context = driver.context()
+    answer = dispatch(context, [b"XOVERVIEW", b"LISTS"])
+    assert isinstance(answer, Unfinished)
+    driver.script("DEL l599\n SET l598 v\n EXPIRE l597 60\n EXPIRE l0 60\n RPUSH new a")
+    while isinstance(answer, Unfinished):
+        context.unfinished = answer
+        answer = dispatch(context, [b"XOVERVIEW"])
+
+    lists = as_dict(as_dict(plain(answer))["lists"])
+    assert (lists["count"], lists["length"]) == (598, 1196)
 
 
 def test_streams_may_come_and_go_meanwhile(driver: Driver) -> None:

@@ -33,7 +33,9 @@ def test_a_list_is_followed_through_its_changes(driver, change, rows):
     driver.script(f"SELECT 2\nLPUSH jobs a b c\n{change}")
 
     assert queues(driver) == rows
-    assert all(key in db for db in driver.keyspace.databases for key in db.lists.keys)
+    for db in driver.keyspace.databases:
+        assert set(db.lists.values()) == {v for v in db.values() if v.TYPE == b"list"}
+        assert all(key in db for key in db.list_queues.keys)
 
 
 def test_a_user_learns_only_of_what_it_could_look_at(driver):
