@@ -42,6 +42,7 @@ from felixresp.engine.groups.consumers.handouts import (
     NOT_DISCONNECTED,
     SUSPEND,
     HandOut,
+    shared_reason,
 )
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, set_each
 
@@ -306,6 +307,7 @@ def apply_died(group: Group, change: Died) -> None:
     ids = [letter.id for letter in change.letters]
     group.touch(ids)
     for letter in change.letters:
+        letter.reason = shared_reason(letter.reason, group.histories.get(letter.id, ()))
         # A history that ends suspended would make a delay after FORCE a suspension.
         if group.is_claimed(letter.id) or group.ended_suspended(letter.id):
             group.end_attempts([letter.id], letter.dead_ms, change.how, letter.reason)

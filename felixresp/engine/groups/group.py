@@ -32,8 +32,10 @@ from felixresp.engine.groups.consumers.handouts import (
     Consumer,
     HandOut,
     is_armed,
+    shared_reason,
     with_brief_reasons,
 )
+from felixresp.engine.groups.consumers.interning import interned
 from felixresp.engine.groups.dlq.dead_letters import DeadLetters
 from felixresp.engine.groups.dlq.rule import with_default_rule
 from felixresp.engine.groups.lanes.limits import DeliveryLimits, needs_limits
@@ -592,7 +594,8 @@ class Group:
             if handout is not last or history is not before:
                 name = handout.consumer.name if handout.consumer else b""
                 began_ms = handout.began_ms if handout.member else now_ms
-                attempt = Attempt(name, began_ms, now_ms, how, reason)
+                shared = shared_reason(reason, history)
+                attempt = Attempt(name, began_ms, now_ms, interned(how), shared)
                 last, before = handout, history
                 if how == SUSPEND:  # Keep only one, or they would displace failures.
                     history = tuple([one for one in history if one.how != SUSPEND])

@@ -15,7 +15,12 @@ from typing import TYPE_CHECKING
 
 from felixresp.engine.changes import COUNT_MAX, Tally
 from felixresp.engine.errors import BadPayload
-from felixresp.engine.groups.consumers.handouts import Attempt, Consumer
+from felixresp.engine.groups.consumers.handouts import (
+    Attempt,
+    Consumer,
+    restored_attempt,
+)
+from felixresp.engine.groups.consumers.interning import interned
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import ATTEMPTS_KEPT, Group
 from felixresp.engine.groups.lanes.passed_over import lowest_bit
@@ -319,7 +324,7 @@ def _read_pending(reader: Reader, now_ms: int) -> tuple[EntryID, PendingRecord]:
 def _read_letter(reader: Reader) -> tuple[EntryID, _Letter]:
     fields = reader.read(_LETTER)
     id_, listed, attempts, first_ms, dead_ms, redriven, story_length = fields[:7]
-    cause, reason, last = fields[7:]
+    cause, reason, last = map(interned, fields[7:])
     _check_counts(attempts, redriven)
     _check_times(first_ms, dead_ms)
     letter = DeadLetter(
@@ -331,9 +336,9 @@ def _read_letter(reader: Reader) -> tuple[EntryID, _Letter]:
 def _read_history(reader: Reader, story_length: int) -> list[Attempt]:
     history = []
     for _ in range(story_length):
-        began_ms, ended_ms, consumer, how, reason = reader.read(_ATTEMPT)
+        began_ms, ended_ms, *texts = reader.read(_ATTEMPT)
         _check_times(began_ms, ended_ms)
-        history.append(Attempt(consumer, began_ms, ended_ms, how, reason))
+        history.append(restored_attempt(began_ms, ended_ms, texts))
     return history
 
 

@@ -36,7 +36,8 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.errors import UnknownTag
 from felixresp.engine.groups.consumers.handouts import Consumer
-from felixresp.engine.groups.dlq.dead_letters import DeadLetter, intern_reason
+from felixresp.engine.groups.consumers.interning import interned
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.modes import MODES
 from felixresp.engine.ids import EntryID
@@ -501,8 +502,8 @@ def decode_letter(data: bytes, at: int) -> tuple[DeadLetter, int]:
     """Return the dead letter that starts at ``at``, and the end offset."""
     fields = _LETTER.unpack_from(data, at)
     id_, attempts, first_ms, dead_ms, redriven, *lengths = fields
-    (cause, reason, consumer), end = read_texts(data, at + _LETTER.size, lengths)
-    cause, reason = intern_reason(cause), intern_reason(reason)
+    texts, end = read_texts(data, at + _LETTER.size, lengths)
+    cause, reason, consumer = map(interned, texts)
     letter = DeadLetter(
         unpack_id(id_), attempts, cause, reason, consumer, first_ms, dead_ms, redriven
     )

@@ -29,15 +29,13 @@ if TYPE_CHECKING:
 TOO_LATE_MS: Final = 2**64  # Later than any letter's dead_ms.
 _HOUR_MS: Final = MINUTES * MINUTE_MS
 _DIED: Final = "new dead letters; XDLQ LIST says why they died"
-_INTERNED_MAX: Final = 1000
-_interned: Final[dict[bytes, bytes]] = {}
 _id = attrgetter("id")
 _death_order = attrgetter("dead_ms", "id")
 _dead_ms = attrgetter("dead_ms")
 _NO_LETTERS: Final = DeadLetterIndex(_id)  # Shared by groups without dead letters.
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class DeadLetter:
     """Why and when an entry was dead-lettered. Times are unix ms."""
 
@@ -53,14 +51,6 @@ class DeadLetter:
 
 def ids_of(letters: Sequence[DeadLetter]) -> list[EntryID]:
     return [letter.id for letter in letters]
-
-
-def intern_reason(text: bytes) -> bytes:
-    """Intern a reason in a bounded cache. Most letters have the same few reasons, so
-    this saves memory and speeds up counting."""
-    if len(_interned) >= _INTERNED_MAX:
-        _interned.clear()
-    return _interned.setdefault(text, text)
 
 
 class DeadLetters:
@@ -215,7 +205,7 @@ def letters_for(
                 id=id_,
                 attempts=attempts,
                 cause=cause,
-                reason=intern_reason(group.reason(id_) if reason is None else reason),
+                reason=group.reason(id_) if reason is None else reason,
                 consumer=group.last_consumer(id_),
                 first_delivered_ms=first_ms,
                 dead_ms=now_ms,

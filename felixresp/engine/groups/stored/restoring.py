@@ -72,10 +72,7 @@ def restore_letter(
 ) -> None:
     group.dead_letters.restore(letter, listed=listed)
     if history:
-        last = history[-1]
-        if last.reason == letter.reason:  # Keep one copy of a traceback, not two.
-            last = last._replace(reason=letter.reason)
-        group.histories[letter.id] = (*history[:-1], last)
+        group.histories[letter.id] = tuple(history)
 
 
 def restore_pending(
