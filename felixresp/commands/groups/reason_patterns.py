@@ -7,7 +7,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 
-from felixresp.engine.groups.dlq.reasons import masked, pattern_id, summary_of
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter, note_patterns
+from felixresp.engine.groups.dlq.reasons import (
+    classify,
+    pattern_id,
+    pattern_of,
+    summary_of,
+)
 from felixresp.engine.ids import EntryID, format_id
 from felixresp.protocol.reply import Map
 
@@ -20,7 +26,8 @@ Failure = tuple[EntryID, bytes, bytes, int]  # Entry, reason, cause and time.
 @dataclass(slots=True)
 class _Bucket:
     pattern: bytes
-    summary: bytes  # Of the latest failure, as is the ID.
+    summary_hash: int  # Of the failure that was counted first.
+    reason: bytes  # Of the latest failure, as is the ID.
     cause: bytes  # Empty if the causes differ.
     id: EntryID = 0
     count: int = 0
@@ -34,32 +41,41 @@ class Patterns:
     Counted are those of the reasons in ``sample``, and the first ones seen."""
 
     def __init__(self, sample: Iterable[bytes] = ()) -> None:
-        self._sampled = {masked(summary_of(reason)) for reason in sample}
+        self._sampled = {pattern_of(reason) for reason in sample}
         self._buckets: dict[bytes, _Bucket] = {}
 
     def __len__(self) -> int:
         return len(self._buckets)
 
     def add(self, failures: Iterable[Failure]) -> None:
-        summaries: dict[bytes, bytes] = {}
-        for id_, reason, cause, ms in failures:
-            summary = summaries.get(reason)
-            if summary is None:
-                summary = summaries[reason] = summary_of(reason)
-            pattern = masked(summary)
-            bucket = self._buckets.get(pattern)
-            if bucket is None:
-                if len(self._buckets) >= _PATTERNS_MAX and pattern not in self._sampled:
-                    continue
-                bucket = _Bucket(pattern, summary, cause, id_, 0, ms, ms)
-                self._buckets[pattern] = bucket
-            bucket.count += 1
-            bucket.varies |= summary != bucket.summary
-            if cause != bucket.cause:
-                bucket.cause = b""
-            if ms > bucket.last_ms:
-                bucket.id, bucket.summary, bucket.last_ms = id_, summary, ms
-            bucket.first_ms = min(bucket.first_ms, ms)
+        found: dict[bytes, tuple[bytes, int]] = {}
+        for failure in failures:
+            reason = failure[1]
+            if reason not in found:
+                found[reason] = classify(reason)
+            self._count(failure, *found[reason])
+
+    def add_letters(self, letters: Sequence[DeadLetter]) -> None:
+        note_patterns(letters)
+        for letter in letters:
+            failure = letter.id, letter.reason, letter.cause, letter.dead_ms
+            self._count(failure, letter.pattern or b"", letter.summary_hash)
+
+    def _count(self, failure: Failure, pattern: bytes, summary_hash: int) -> None:
+        id_, reason, cause, ms = failure
+        bucket = self._buckets.get(pattern)
+        if bucket is None:
+            if len(self._buckets) >= _PATTERNS_MAX and pattern not in self._sampled:
+                return
+            bucket = _Bucket(pattern, summary_hash, reason, cause, id_, 0, ms, ms)
+            self._buckets[pattern] = bucket
+        bucket.count += 1
+        bucket.varies |= summary_hash != bucket.summary_hash
+        if cause != bucket.cause:
+            bucket.cause = b""
+        if ms > bucket.last_ms:
+            bucket.id, bucket.reason, bucket.last_ms = id_, reason, ms
+        bucket.first_ms = min(bucket.first_ms, ms)
 
     def rows(self, limit: int) -> Sequence[Map]:
         """The reply rows, most frequent first; ties are ordered newest first."""
@@ -67,7 +83,7 @@ class Patterns:
         return [
             Map(
                 (
-                    (b"reason", bucket.summary),
+                    (b"reason", summary_of(bucket.reason)),
                     (b"cause", bucket.cause),
                     (b"count", bucket.count),
                     (b"first", bucket.first_ms),

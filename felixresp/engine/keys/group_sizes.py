@@ -28,7 +28,7 @@ _HANDOUT_BYTES: Final = 560 + 3 * INT_BYTES
 _PENDING_BYTES: Final = ID_BYTES + 2 * SLOT_BYTES + 40
 _TALLY_BYTES: Final = SLOT_BYTES + 64
 _DELAY_BYTES: Final = SLOT_BYTES + 96
-_LETTER_BYTES: Final = ID_BYTES + SLOT_BYTES + 180
+_LETTER_BYTES: Final = ID_BYTES + SLOT_BYTES + 196
 _ATTEMPT_BYTES: Final = 160
 _HOLDERS_BYTES: Final = ID_BYTES + 2 * SLOT_BYTES + 240
 _TUPLE_BYTES: Final = 56
@@ -125,6 +125,7 @@ class _Sample:
             elif isinstance(record, DeadLetter):
                 self.size_bytes += _LETTER_BYTES
                 self._add_text(record.reason)
+                self._add_text(record.pattern or b"")
             else:
                 self._add_history(record)
 

@@ -127,11 +127,10 @@ def _patterns(
     index = existing_group(ctx, key, name).dead_letters.by_death
     found = Patterns(letter.reason for letter in index.sample(REASONS_PER_STEP))
     scanner = by_death(filters)
-    scanner.reads_reasons = True
+    scanner.needs_patterns = True
 
     def step(ctx: Context) -> Reply | None:
-        letters = scanner.step(ctx, existing_group(ctx, key, name), STEP)
-        found.add((each.id, each.reason, each.cause, each.dead_ms) for each in letters)
+        found.add_letters(scanner.step(ctx, existing_group(ctx, key, name), STEP))
         if not scanner.ended:
             return None
         return found.rows(min(count or _REASONS_ROWS, _ROWS_MAX))

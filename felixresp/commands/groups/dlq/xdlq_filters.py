@@ -7,9 +7,14 @@ from dataclasses import dataclass
 
 from felixresp.commands.args import Args
 from felixresp.commands.error_texts import SYNTAX, CommandError
+from felixresp.commands.groups.reason_patterns import REASONS_PER_STEP
 from felixresp.commands.groups.xjob_scan import is_of_task
-from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS, DeadLetter
-from felixresp.engine.groups.dlq.reasons import pattern_id, pattern_of
+from felixresp.engine.groups.dlq.dead_letters import (
+    TOO_LATE_MS,
+    DeadLetter,
+    note_patterns,
+)
+from felixresp.engine.groups.dlq.reasons import pattern_id
 from felixresp.engine.streams.nodes import decode_fields
 
 OPTIONS = frozenset(
@@ -25,6 +30,7 @@ OPTIONS = frozenset(
         b"TASK",
     )
 )
+_PATTERNS_PER_STEP = 1000
 _CAUSES = (b"attempts", b"consumer")
 
 
@@ -68,21 +74,35 @@ class Filters:
             raise CommandError(SYNTAX)
 
     @property
-    def reads_reasons(self) -> bool:
-        """Whether a filter goes through the whole of each reason, which is slow."""
-        return bool(self.reason_part) or self.pattern is not None
-
-    @property
     def reads_entries(self) -> bool:
         return self.text is not None or self.task is not None
 
+    def count_for_step(self, letters: list[DeadLetter], needs_patterns: bool) -> int:
+        """How many of the letters one step takes. It is slow to search a reason, and to
+        find a pattern or its ID, so a step does that for only a few."""
+        reasons: set[bytes] = set()
+        patterns: set[bytes | None] = set()
+        if self.reason_part or self.pattern is not None or needs_patterns:
+            for at, letter in enumerate(letters):
+                if self.reason_part or letter.pattern is None:
+                    reasons.add(letter.reason)
+                patterns.add(letter.pattern)
+                if (
+                    len(reasons) == REASONS_PER_STEP
+                    or len(patterns) == _PATTERNS_PER_STEP
+                ):
+                    return at + 1
+        return len(letters)
+
     def pick(self, letters: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
         """Apply every filter except TEXT and TASK, which need the entries."""
-        if self.reason or self.reason_is is not None or self.reads_reasons:
+        if self.reason or self.reason_is is not None or self.reason_part:
             # Reasons repeat, so test each distinct one once.
             distinct = {letter.reason for letter in letters}
             wanted = {text for text in distinct if self._matches_reason(text)}
             letters = [letter for letter in letters if letter.reason in wanted]
+        if self.pattern is not None:
+            letters = _with_pattern(letters, self.pattern)
         if self.cause:
             letters = [letter for letter in letters if letter.cause == self.cause]
         since_ms, until_ms = self.since_ms, self.until_ms
@@ -93,10 +113,6 @@ class Filters:
     def _matches_reason(self, reason: bytes) -> bool:
         if not reason.startswith(self.reason) or self.reason_is not in (None, reason):
             return False
-        if self.pattern is not None:
-            pattern = pattern_of(reason)
-            if self.pattern not in (pattern, pattern_id(pattern)):
-                return False
         return self.reason_part in reason
 
     def may_find(self, entries: bytes | None) -> bool:
@@ -112,3 +128,11 @@ class Filters:
         if self.task is not None and not is_of_task(entry, self.task):
             return False
         return not text or any(text in string for string in decode_fields(entry))
+
+
+def _with_pattern(letters: Sequence[DeadLetter], name: bytes) -> Sequence[DeadLetter]:
+    """``name`` is a pattern, or its ID."""
+    note_patterns(letters)
+    distinct = {letter.pattern or b"" for letter in letters}
+    wanted = {pattern for pattern in distinct if name in (pattern, pattern_id(pattern))}
+    return [letter for letter in letters if letter.pattern in wanted]

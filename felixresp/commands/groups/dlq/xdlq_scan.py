@@ -18,7 +18,6 @@ from typing import Any
 
 from felixresp.commands.context import Context
 from felixresp.commands.groups.dlq.xdlq_filters import Filters
-from felixresp.commands.groups.reason_patterns import REASONS_PER_STEP
 from felixresp.engine.groups.dlq.dead_letters import (
     TOO_LATE_MS,
     DeadLetter,
@@ -60,7 +59,7 @@ class Scan:
         self.position = position  # Everything up to here was scanned.
         self.scanned = 0
         self.ended = False
-        self.reads_reasons = filters.reads_reasons  # Then a step takes few of them.
+        self.needs_patterns = False  # Whether the caller reads them.
         self._filters = filters
         self._position_of = position_of
         self._fetch = fetch  # Returns letters after a position; none only at the end.
@@ -107,7 +106,8 @@ class Scan:
         while len(batch) < count and (more := self._fetch(letters, position)):
             batch += more
             position = self._position_of(more[-1])
-        return _few_reasons(batch[:count]) if self.reads_reasons else batch[:count]
+        del batch[count:]
+        return batch[: self._filters.count_for_step(batch, self.needs_patterns)]
 
 
 def by_id(filters: Filters, start: EntryID = MIN_ID, end: EntryID = MAX_ID) -> Scan:
@@ -142,16 +142,6 @@ def named(ids: Sequence[EntryID]) -> Scan:
         return list(islice(present, STEP))
 
     return Scan(Filters(), MIN_ID - 1, attrgetter("id"), fetch)
-
-
-def _few_reasons(letters: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
-    """The first letters, up to a step's worth of distinct reasons."""
-    reasons: set[bytes] = set()
-    for count, letter in enumerate(letters, 1):
-        reasons.add(letter.reason)
-        if len(reasons) == REASONS_PER_STEP:
-            return letters[:count]
-    return letters
 
 
 def _by_entry(

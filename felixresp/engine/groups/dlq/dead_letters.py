@@ -8,7 +8,7 @@ until the entry is finished or dead-lettered again, so a crash in between loses 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
@@ -17,6 +17,7 @@ from felixresp.engine.changes import Died, Discarded, Finished, Redriven, Tally
 from felixresp.engine.groups.dlq.dead_letter_index import DeadLetterIndex
 from felixresp.engine.groups.dlq.dead_letter_rate import NO_RATE, DeadLetterRate
 from felixresp.engine.groups.dlq.limit import blocks_at_limit, watch_limit
+from felixresp.engine.groups.dlq.reasons import classify
 from felixresp.engine.groups.stats.task_runs import note_dead, note_lost
 from felixresp.engine.ids import MIN_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
@@ -47,10 +48,23 @@ class DeadLetter:
     first_delivered_ms: int
     dead_ms: int
     redriven: int  # Number of earlier redrives.
+    # Not stored: see note_patterns().
+    pattern: bytes | None = field(default=None, compare=False)
+    summary_hash: int = field(default=0, compare=False)
 
 
 def ids_of(letters: Sequence[DeadLetter]) -> list[EntryID]:
     return [letter.id for letter in letters]
+
+
+def note_patterns(letters: Sequence[DeadLetter]) -> None:
+    """Give the letters their patterns, which are too slow to find for each report."""
+    found: dict[bytes, tuple[bytes, int]] = {}
+    for letter in letters:
+        if letter.pattern is None:
+            if letter.reason not in found:
+                found[letter.reason] = classify(letter.reason)
+            letter.pattern, letter.summary_hash = found[letter.reason]
 
 
 class DeadLetters:
@@ -212,6 +226,8 @@ def letters_for(
                 redriven=before.redriven + 1 if before else 0,
             )
         )
+    if reason is not None:  # A reason for each letter would hold up other clients.
+        note_patterns(letters)
     return letters
 
 

@@ -11,6 +11,8 @@ import re
 from functools import lru_cache
 from hashlib import blake2b
 
+from felixresp.engine.groups.consumers.interning import interned
+
 _SUMMARY_BYTES = 500
 # Less than a summary: where that was cut depends on the length of its values.
 _PATTERN_BYTES = 200
@@ -77,6 +79,13 @@ def _python_exception(text: bytes) -> bytes:
 def pattern_of(reason: bytes) -> bytes:
     """The summary, with ``*`` for numbers, IDs, addresses and times."""
     return masked(summary_of(reason))
+
+
+def classify(reason: bytes) -> tuple[bytes, int]:
+    """The pattern, and a hash that tells its summaries apart."""
+    summary = summary_of(reason)
+    # The compiled core keeps up to 62 bits without an object.
+    return interned(masked(summary)), hash(summary) >> 2
 
 
 @lru_cache(maxsize=1000)

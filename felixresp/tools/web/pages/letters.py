@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
@@ -17,6 +18,7 @@ from felixresp.tools.web.dead_letters.search import ROWS, Search, letter_group
 from felixresp.tools.web.visit import Page, Visit
 
 _REASONS_SHOWN = 20
+COUNT_S = 10.0  # Then the page lists the letters without the counts by reason.
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +27,7 @@ class Reasons:
 
     rows: Sequence[Reason]
     is_whole: bool
+    timed_out: bool = False
 
     @property
     def total(self) -> int:
@@ -123,7 +126,13 @@ async def _reasons(
     cached = visit.session.cache.use(name)
     if isinstance(cached, Reasons) and not filters.age:
         return cached
-    rows = await run(count_letters(keys, group, *others.arguments()))
+    try:
+        async with asyncio.timeout(COUNT_S):
+            rows = await run(
+                count_letters(keys, group, *others.arguments()), COUNT_S + 1
+            )
+    except TimeoutError:
+        return Reasons((), is_whole=False, timed_out=True)
     reasons = Reasons(rows, len(rows) < REASONS_MAX)
     if not filters.age:
         visit.session.cache.keep(name, reasons)
