@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from felixresp.engine.groups.admin import explain
+from felixresp.engine.groups.consumers.held import held_from
 from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID, MIN_ID
@@ -143,6 +144,7 @@ def _check_counts(group: Group, model: naive.Group) -> None:
         held = group.held_by(consumer)
         mine = [i for i, it in model.pending.items() if it.consumer == consumer.name]
         same(Promise.COUNTS, held, sorted(mine))
+        same(Promise.COUNTS, list(held_from(group, consumer, 0)), held)
         same(Promise.COUNTS, consumer.pending, len(mine))
 
 

@@ -260,7 +260,6 @@ def apply_sought(group: Group, change: Sought) -> None:
     }
     void = [id_ for id_ in group.pending if id_ not in group.dead_letters.redriven]
     for handout in set(group.pending.values()):
-        handout.live = 0
         handout.end()
     group.dirty.finish(void)
     for mapping in (group.pending, group.tallies, group.delayed, group.reserved):

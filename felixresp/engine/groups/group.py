@@ -388,6 +388,12 @@ class Group:
                 if ids[at] in self.pending:
                     yield ids[at]
 
+    def indexed_from(self, start: EntryID) -> Iterator[EntryID]:
+        """Like pending_from(), with the finished IDs that it would have to skip."""
+        for ids, low in ((self.behind, self._behind_low), (self._order, self._low)):
+            for at in range(bisect_left(ids, start, low), len(ids)):
+                yield ids[at]
+
     def idle_from(self, start: EntryID, latest_ms: int) -> Iterator[EntryID]:
         """Like pending_from(), but only entries idle since ``latest_ms`` or earlier.
         Unowned entries count as idle forever."""
@@ -407,9 +413,10 @@ class Group:
     def last_pending(self) -> EntryID:
         """The highest pending id, 0 when there is none."""
         for ids, low in ((self._order, self._low), (self.behind, self._behind_low)):
-            for at in range(len(ids) - 1, low - 1, -1):
-                if ids[at] in self.pending:
-                    return ids[at]
+            while len(ids) > low:
+                if ids[-1] in self.pending:
+                    return ids[-1]
+                ids.pop()  # Or every call would skip it again.
         return 0
 
     def owed_from(self, start: EntryID = 0) -> Iterator[EntryID]:
@@ -425,17 +432,6 @@ class Group:
             for id_ in handout.ids
             if self.pending.get(id_) is handout
         )
-
-    def held_from(self, consumer: Consumer, start: EntryID) -> Iterator[EntryID]:
-        """Like held_by(), from ``start`` on, without sorting all IDs for each page."""
-        indexed = len(self.behind) - self._behind_low + len(self._order) - self._low
-        if 2 * consumer.pending < indexed:  # A scan would mostly skip others' entries.
-            held = self.held_by(consumer)
-            yield from held[bisect_left(held, start) :]
-            return
-        for id_ in self.pending_from(start):
-            if self.pending[id_].consumer is consumer:
-                yield id_
 
     def count_objects(self) -> int:
         """Estimate the group's Python objects, assuming a hand-out per pending
@@ -799,7 +795,6 @@ class Group:
     def _finish_whole(self, handout: HandOut) -> None:
         ids, pending = handout.ids, self.pending
         delete_each(pending, ids)
-        handout.live = 0
         handout.end()
         low = self._low + len(ids)
         # The ints are identical objects, so comparing slices beats a lookup each.

@@ -132,7 +132,7 @@ def _write_string(string: String, _now_ms: int) -> Iterable[bytes]:
 
 
 def _read_string(string: String, reader: Reader, _now_ms: int) -> None:
-    string.data = reader.rest()
+    string.load(reader.rest())
 
 
 def _write_collection(value: Collection, _now_ms: int) -> Iterable[bytes]:

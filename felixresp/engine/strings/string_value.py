@@ -48,7 +48,8 @@ class String(Value):
     def snapshot(self) -> String:
         """Return a copy for a checkpoint."""
         copy = String(self.ledger, self.number, self.db, self.key)
-        copy.data, copy.expire_ms = self.data, self.expire_ms
+        copy.load(self.data)
+        copy.expire_ms = self.expire_ms
         return copy
 
     @property
@@ -56,10 +57,6 @@ class String(Value):
         if isinstance(self._data, bytearray):
             self._data = bytes(self._data)
         return self._data
-
-    @data.setter
-    def data(self, data: bytes) -> None:
-        self._data = data
 
     @property
     def size_bytes(self) -> int:

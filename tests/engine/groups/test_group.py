@@ -9,6 +9,7 @@ import pytest
 
 from felixresp.engine.groups import intervention, xclaim
 from felixresp.engine.groups.consumers.handouts import Attempt, Consumer, HandOut
+from felixresp.engine.groups.consumers.held import held_from
 from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
@@ -331,7 +332,7 @@ def test_what_a_consumer_holds_is_found_among_few_and_many(others: int) -> None:
     world.ack(2, 3)
     alice = world.group.consumers[b"alice"]
 
-    held = [id_ >> 64 for id_ in world.group.held_from(alice, 4 << 64)]
+    held = [id_ >> 64 for id_ in held_from(world.group, alice, 4 << 64)]
 
     assert held == [4, 5, *range(6 + others, 10 + others)]
 

@@ -55,6 +55,18 @@ def test_reasons_are_counted_and_lead_to_their_letters(
     assert "1-1 of 1" in reader.get(page.links["No reason given"]).text
 
 
+def test_letters_are_listed_although_their_count_takes_too_long(
+    reader, ids, monkeypatch
+):
+    with monkeypatch.context() as patched:
+        patched.setattr(letters, "COUNT_S", 0)
+        page = reader.get(PAGE)
+
+    assert "Counting by reason took too long" in page.text
+    assert ids[-1] in page.links
+    assert "No reason given 1" in reader.get(page.links["Count again"]).text
+
+
 def test_the_next_page_goes_on_where_one_ended(
     reader: Reader, ids: Sequence[str]
 ) -> None:

@@ -91,8 +91,7 @@ def restore_pending(
         if claim not in shared:
             shared[claim] = _restore_handout(group, claim, consumers)
         handout = shared[claim]
-        handout.ids += ids
-        handout.live += len(ids)
+        handout.restore(ids)
         group.pending.update(zip(ids, repeat(handout)))
         if record.tally != (1, 1, claim.began_ms):
             group.tallies.update(zip(ids, repeat(record.tally)))

@@ -58,19 +58,18 @@ def check(order: DeadLetterIndex, letters: Sequence[DeadLetter]) -> None:
 
 
 def test_it_is_in_order_while_letters_come_and_go() -> None:
-    order, there, dice = DeadLetterIndex(death), set[DeadLetter](), Random(1)
+    order, there, dice = DeadLetterIndex(death), {}, Random(1)
     for _ in range(60):
         some = dice.sample(LETTERS, dice.choice([1, 10, 1000]))
-        for letter in [each for each in some if each not in there]:
+        for letter in [each for each in some if each.id not in there]:
             order.add(letter)
-        there.update(some)
+        there.update({each.id: each for each in some})
         run = dice.randrange(COUNT)
         going = dice.choice([LETTERS[run : run + 2000], dice.sample(LETTERS, 500)])
-        order.remove([each for each in going if each in there])
-        there.difference_update(going)
+        order.remove([there.pop(each.id) for each in going if each.id in there])
     assert there
-    check(order, list(there))
-    order.remove(list(there))
+    check(order, list(there.values()))
+    order.remove(list(there.values()))
     check(order, [])
 
 
