@@ -277,12 +277,13 @@ class Dataset:
         while notices:
             log_line(notices.pop(0))
 
-    def end_turn(self) -> None:
-        """Commit all changes of the turn together."""
+    def end_turn(self, commits: bool) -> None:
+        """Commit all changes of the turn together, unless the next turn is to join."""
         if self.keyspace.ledger.full:  # Seal full nodes while the disk writes.
-            self.committer.begin()
+            if commits:
+                self.committer.begin()
             self.keyspace.ledger.seal()
-        if self.committer.due:
+        if commits and self.committer.due:
             self.committer.end_turn()
         if self.store.saving:  # The commit may have started a checkpoint.
             self.tick_soon()
