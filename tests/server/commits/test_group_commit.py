@@ -109,3 +109,51 @@ def test_who_sends_without_end_does_not_put_the_commit_off(
 
     manual.running.until(lambda _: len(seen) == 100)
     assert 1 < seen.index(commit) < 10
+
+
+def commits_during(manual, first, meanwhile):
+    """Run a pipeline of four turns, and call ``meanwhile`` in the first. Returns the
+    number of commits before its last turn, and in all."""
+
+    def sleep(_):
+        seen.append(manual.running.server.dataset.committer.durable - before)
+        if len(seen) == 1:
+            meanwhile()
+
+    manual.running.connect().call("INCR", "before")  # Shows that the store blocks.
+    seen, before, manual.clock.sleep = [], manual.last_commit(), sleep
+    client, look = manual.running.connect_raw(), b"DEBUG SLEEP 1\r\n"
+    with manual.running.stopped():
+        client.sendall(first + b"\r\n" + look + b"INCR n\r\n" * 400 + look)
+        client.shutdown(socket.SHUT_WR)
+    assert read_to_end(client).endswith(b":400\r\n+OK\r\n")
+    return seen[1], manual.last_commit() - before
+
+
+def test_the_turns_of_a_pipeline_share_a_commit(manual):
+    assert commits_during(manual, b"INCR m", lambda: None) == (0, 1)
+
+
+@pytest.mark.parametrize("command", ["INCR", "GET"])
+def test_no_other_client_waits_for_the_end_of_a_pipeline(manual, command):
+    other = manual.running.connect()
+    other.call("PING")
+
+    assert commits_during(manual, b"INCR m", lambda: other.send(command, "m")) == (1, 2)
+
+
+def test_a_long_pipeline_is_answered_in_parts(manual):
+    def take_long():
+        manual.ns += 10**7
+
+    assert commits_during(manual, b"INCR m", take_long) == (1, 2)
+
+
+@pytest.mark.parametrize("first", [b"XREADGROUP GROUP g c STREAMS s >", b"GET large"])
+def test_deliveries_and_large_replies_do_not_wait_for_their_pipeline(manual, first):
+    client = manual.running.connect()
+    client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+    client.call("XADD", "s", "*", "f", "the job")
+    client.call("SET", "large", "x" * 70_000)
+
+    assert commits_during(manual, b"INCR m\r\n" + first, lambda: None) == (1, 2)
