@@ -166,6 +166,19 @@ def note_trimmed(group: Group, first: EntryID, last: EntryID, count: int) -> Non
         _note_holes(group, [(last, count)])
 
 
+def note_trimmed_front(group: Group, first: EntryID, last: EntryID, count: int) -> None:
+    """Like note_trimmed(), if no entry is left up to ``last``. All holes up to there
+    count for the same entry, so one of them grows."""
+    holes = group.holes
+    if holes and not (group.out_of_turn and group.head < group.out_of_turn):
+        id_, earlier = holes[0]
+        if id_ <= last:
+            group.forget_new()
+            holes[0] = id_, earlier + count
+            return
+    note_trimmed(group, first, last, count)
+
+
 def note_skips(group: Group, ids: Iterable[EntryID]) -> None:
     """Count deleted pending entries as skips of the next live entry."""
     above: EntryID | None = MIN_ID

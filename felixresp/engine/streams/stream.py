@@ -31,7 +31,7 @@ from felixresp.engine.ids import (
     parts_of,
 )
 from felixresp.engine.streams.cache import read_ahead
-from felixresp.engine.streams.gaps import note_added, note_deleted, note_trimmed
+from felixresp.engine.streams.gaps import note_added, note_deleted, note_trimmed_front
 from felixresp.engine.streams.nodes import (
     NODE_BYTES,
     Node,
@@ -548,19 +548,21 @@ class Stream(Value):
         if partial is not None and mask:
             self._mark_deleted(partial, mask)
         self.length -= removed
+        last = before - 1
         for group in self.groups.values():
+            below = 0
             if group.passed:
                 group.touch()
-            below = removed if group.head >= before else group.passed
-            group.count_passed(-below)
+                below = removed if group.head >= before else group.passed
+                group.count_passed(-below)
             if group.passed_over.count:
                 deleted = [(node, -1) for node in dropped]
                 group.forget_deleted(
                     [*deleted, (partial, mask)] if partial else deleted
                 )
             if removed > below:
-                note_trimmed(group, first, before - 1, removed - below)
-            if group.vanished is not None:
+                note_trimmed_front(group, first, last, removed - below)
+            if group.vanished is not None and group.owed:
                 group.vanished.trim(before)
 
     def apply_stream_set(self, change: StreamSet) -> None:
