@@ -12,6 +12,7 @@ from typing import Final
 from felixresp.engine.changes import Configured
 from felixresp.engine.groups.consumers.handouts import (
     MIN_IDLE_UNKNOWN,
+    Consumer,
     Member,
 )
 from felixresp.engine.groups.group import Group
@@ -66,10 +67,18 @@ def forget(group: Group) -> None:
     """Lower the learned timeout to what the remaining consumers still ask for."""
     if not group.learned_visibility_ms:
         return
-    waits = {learned_of(group, consumer) for consumer in group.consumers.values()}
-    longest_ms = max(waits, default=0)
-    if MIN_IDLE_UNKNOWN not in waits and longest_ms < group.learned_visibility_ms:
-        _record_learned(group, longest_ms if longest_ms > group.visibility_ms else 0)
+    longest_ms = 0
+    for consumer in group.consumers.values():
+        if needs_learned(group, consumer):
+            return
+        longest_ms = max(longest_ms, learned_of(group, consumer))
+    _record_learned(group, longest_ms if longest_ms > group.visibility_ms else 0)
+
+
+def needs_learned(group: Group, consumer: Consumer) -> bool:
+    """Whether the consumer keeps the learned timeout from being lowered."""
+    waits_ms = learned_of(group, consumer)
+    return waits_ms == MIN_IDLE_UNKNOWN or waits_ms >= group.learned_visibility_ms
 
 
 def _raise_learned(group: Group, waits_ms: int) -> bool:
