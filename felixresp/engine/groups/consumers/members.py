@@ -7,6 +7,7 @@ XAUTOCLAIM under that name until it is closed, reset, or authenticates as anothe
 from __future__ import annotations
 
 from collections.abc import Iterator
+from heapq import heappop, heappush
 
 from felixresp.engine.changes import (
     ConsumerCreated,
@@ -21,7 +22,7 @@ from felixresp.engine.groups.consumers.handouts import (
     Consumer,
     Member,
 )
-from felixresp.engine.groups.consumers.learning import forget
+from felixresp.engine.groups.consumers.learning import forget, needs_learned
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 
@@ -30,6 +31,34 @@ _SWEEP_MS = 1000  # Minimum interval between sweeps for unused consumers.
 # An expired consumer that is still connected or holds entries is rechecked this many
 # times per expiry period.
 _RECHECKS = 24
+_STEP_CONSUMERS = 250  # A sweep looks at so many; then other clients get a turn.
+
+
+class ExpiryOrder:
+    """When to look at each consumer, during one expiry period.
+
+    Consumers that are created or seen meanwhile cannot expire within it, so commands
+    need not update this. It holds names, to keep no deleted consumer in memory.
+    """
+
+    __slots__ = ("dues", "expiry_ms", "unsorted", "until_ms")
+
+    def __init__(self, group: Group, now_ms: int) -> None:
+        self.expiry_ms = group.settings.group_consumer_expiry_ms
+        self.until_ms = now_ms + self.expiry_ms
+        self.unsorted = list(group.consumers)
+        self.unsorted.reverse()  # The oldest is popped first.
+        self.dues: list[tuple[int, bytes]] = []  # A heap.
+
+    def has_due(self, now_ms: int) -> bool:
+        return bool(self.unsorted) or (bool(self.dues) and self.dues[0][0] <= now_ms)
+
+    def pop(self) -> bytes:
+        return self.unsorted.pop() if self.unsorted else heappop(self.dues)[1]
+
+    def push(self, name: bytes, due_ms: int) -> None:
+        if due_ms < self.until_ms:
+            heappush(self.dues, (due_ms, name))
 
 
 def member_named(
@@ -146,7 +175,7 @@ def sweep_soon(group: Group, now_ms: int) -> None:
 def begin_sweeps(group: Group, now_ms: int) -> None:
     """Schedule the first sweep and look-ahead of a group loaded from a store or a
     RESTORE payload."""
-    group.starting = bool(group.owed)
+    group.starting, group.expiry_order = bool(group.owed), None
     group.look_ahead()
     due_ms = now_ms + group.settings.group_consumer_expiry_ms
     if group.owed:
@@ -159,21 +188,43 @@ def drop_unused(group: Group, now_ms: int) -> None:
     """Delete expired consumers that have no pending entries and no connection, and
     unlearn the visibility timeout that only they needed."""
     group.starting = False
-    expiry_ms = group.settings.group_consumer_expiry_ms
-    for consumer in list(group.consumers.values()):
-        if not (
-            consumer.holds_any
-            or consumer.is_connected
-            or consumer.seen_ms > now_ms - expiry_ms
-        ):
+    order = group.expiry_order
+    if (
+        order is None
+        or order.expiry_ms != group.settings.group_consumer_expiry_ms
+        or (order.until_ms <= now_ms and not order.unsorted)
+    ):
+        order = ExpiryOrder(group, now_ms)
+    is_new = order is not group.expiry_order
+    if _drop_due(group, order, now_ms) or is_new:
+        forget(group)
+    group.expiry_order = order if len(group.consumers) > _STEP_CONSUMERS else None
+    if order.has_due(now_ms):
+        group.sweep_at(now_ms + 1)
+    elif group.consumers:
+        due_ms = order.dues[0][0] if order.dues else order.until_ms
+        group.sweep_at(max(due_ms, now_ms + _SWEEP_MS))
+
+
+def _drop_due(group: Group, order: ExpiryOrder, now_ms: int) -> bool:
+    """One step of a sweep. Returns whether the learned timeout may be lower now."""
+    left, may_be_lower = _STEP_CONSUMERS, False
+    recheck_ms = now_ms + max(order.expiry_ms // _RECHECKS, _SWEEP_MS)
+    while left and order.has_due(now_ms):
+        left -= 1
+        consumer = group.consumers.get(order.pop())
+        if consumer is None:
+            continue
+        due_ms = consumer.seen_ms + order.expiry_ms
+        if due_ms > now_ms:
+            order.push(consumer.name, due_ms)
+        elif consumer.holds_any or consumer.is_connected:
+            order.push(consumer.name, recheck_ms)
+        else:
+            may_be_lower = may_be_lower or needs_learned(group, consumer)
             group.record(ConsumerDeleted(group, consumer))
             group.ledger.counts["consumers_expired"] += 1
-    forget(group)
-    if group.consumers:
-        later_ms = now_ms + expiry_ms // _RECHECKS
-        dues = [consumer.seen_ms + expiry_ms for consumer in group.consumers.values()]
-        due_ms = min(due if due > now_ms else later_ms for due in dues)
-        group.sweep_at(max(due_ms, now_ms + _SWEEP_MS))
+    return may_be_lower
 
 
 def _attach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
