@@ -8,7 +8,7 @@ deletes only entries that no group needs. Retention QUEUE is a continual XTRIM A
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Container, Iterable, Sequence, Set
+from collections.abc import Container, Iterable, Sequence
 from operator import attrgetter
 
 from felixresp.engine.changes import Discarded, Thinned
@@ -39,16 +39,26 @@ _last, _live = attrgetter("last"), attrgetter("live")
 
 def delete(stream: Stream, ids: Sequence[EntryID], policy: bytes) -> Sequence[int]:
     """XDELEX: return a result code for each ID. Raises NotResident."""
-    groups = stream.resident_groups() if policy != KEEPREF else ()
+    if policy == DELREF:
+        stream.resident_groups()
     need(stream, ids)
-    kept = _needed(groups, ids) if policy == ACKED else frozenset[EntryID]()
+    free = _unneeded(stream, ids) if policy == ACKED else set(ids)
+    return _delete(stream, ids, free, policy)
+
+
+def _delete(
+    stream: Stream, ids: Sequence[EntryID], free: set[EntryID], policy: bytes
+) -> Sequence[int]:
+    """Delete those of ``ids`` that are ``free``."""
+    kept = set(ids) - free
     unneeded = (id_ for id_ in dict.fromkeys(ids) if id_ not in kept)
     deleted = {id_: DELETED for id_ in unneeded if stream.contains(id_)}
     if policy == DELREF:
-        for group in groups:
+        for group in stream.groups.values():
             keep_claims(group, _among(group.pending, deleted), stream.ledger.now_ms)
     tickets = stream.remove_and_cancel(tuple(deleted), ids)
-    note_deletion(stream, list(deleted))
+    if deleted:
+        note_deletion(stream, list(deleted))
     if tickets:
         deleted.update(dict.fromkeys(tickets, DELETED))
         kept -= set(tickets)
@@ -63,11 +73,14 @@ def ack_and_delete(
     """XACKDEL: return a result code for each ID: ABSENT if there was nothing to ack,
     and DELETED even if the entry was already gone. Raises NotResident."""
     stream = group.stream
-    if policy != KEEPREF:
+    if policy == DELREF:
         stream.resident_groups()
     need(stream, ids)  # NotResident must not be raised after the ack.
+    free = _unneeded(stream, ids, group) if policy == ACKED else set(ids)
     settled = acked(group, list(ids))
-    codes = delete(stream, settled, policy)
+    if policy == ACKED:
+        free = _unneeded_by(group, free, max(ids, default=0))
+    codes = _delete(stream, settled, free, policy)
     results = {
         id_: DELETED if code == ABSENT else code
         for id_, code in zip(settled, codes, strict=True)
@@ -118,7 +131,11 @@ def trim_unneeded(
 
     Raises NotResident.
     """
-    needed = min(map(_lowest_needed, stream.resident_groups()), default=MAX_ID)
+    needed = MAX_ID
+    for group in stream.resident_groups():
+        needed = min(needed, _lowest_needed(group))
+        if not stream.nodes or needed <= stream.nodes[0].last:
+            break  # Only its node matters.
     at = bisect_left(stream.nodes, needed, key=_last)  # thin() continues in this node.
     while at < len(stream.nodes) and not stream.nodes[at].live:
         at += 1
@@ -138,18 +155,20 @@ def thin(
     """
     groups = stream.resident_groups()
     releases = stream.releases = stream.releases or Releases(stream)
-    reached = min((max(g.head, g.out_of_turn) for g in groups), default=MAX_ID)
+    reached = MAX_ID
+    for group in groups:
+        if group.head < reached:
+            reached = min(reached, max(group.head, group.out_of_turn))
     node = _node_to_thin(releases, trim, start, gone, reached)
     if node is None or node.first > reached:
         return 0, None
     view, last = stream.view(node), node.last
     left_out = node.dead
     for group in groups:  # Cheaper than asking for each ID.
-        left_out |= group.passed_over.bits_of(node)
+        if group.passed_over.count:
+            left_out |= group.passed_over.bits_of(node)
     ids = [view.ids[i] for i in range(node.count) if not left_out >> i & 1]
-    needed = _needed(groups, ids)
-    unneeded = [id_ for id_ in ids if id_ not in needed]
-    free = trim.surplus(unneeded, stream.length)
+    free = trim.surplus(sorted(_unneeded(stream, ids)), stream.length)
     is_whole = trim.takes(node, stream.length, gone)
     if free:
         event = b"" if gone else b"xtrim"  # The whole trim is one event.
@@ -213,26 +232,51 @@ def _skip_passed_over(releases: Releases, at: int, reached: EntryID) -> int:
     Some group needs everything above ``reached`` anyway."""
     nodes, start = releases.stream.nodes, at
     for group in releases.stream.groups.values():
-        at = group.passed_over.skip_whole(nodes, at, reached)
+        if group.passed_over.count:
+            at = group.passed_over.skip_whole(nodes, at, reached)
     if at > start:
         releases.check_off(nodes[at - 1].last, max(map(_live, nodes[start:at])))
     return at
 
 
-def _needed(groups: Sequence[Group], ids: Sequence[EntryID]) -> Set[EntryID]:
-    """The subset of ``ids`` that a group still needs, whether or not they exist."""
+def _unneeded(
+    stream: Stream, ids: Sequence[EntryID], ignored: Group | None = None
+) -> set[EntryID]:
+    """The subset of ``ids`` that no group needs, whether or not they exist.
+
+    The search begins where the last one ended. So while the groups acknowledge an
+    entry one by one, in any order, each is asked a few times only. Raises NotResident.
+    """
     free, last = set(ids), max(ids, default=0)
-    for group in groups:
-        free.difference_update(_among(group.pending, free))
-        free.difference_update(_among(group.dead_letters.listed, free))
-        if group.passed_over.count:
-            holds = group.passed_over.holds
-            free = {id_ for id_ in free if not holds(group.stream, id_)}
-        if last > group.head:
-            # In Redis, everything above the head is new.
-            done = group.ahead if group.mode.leases else ()
-            free = {id_ for id_ in free if id_ <= group.head or id_ in done}
-    return set(ids) - free
+    groups = list(stream.groups.values())
+    for step in range(len(groups)):
+        at = (stream.slow_group + step) % len(groups)
+        group = groups[at]
+        if not group.resident:
+            stream.resident_groups()  # Raises, to load all of them at once.
+        group.used = True
+        if group is not ignored:
+            free = _unneeded_by(group, free, last)
+        if not free:
+            stream.slow_group = at
+            break
+    return free
+
+
+def _unneeded_by(group: Group, ids: set[EntryID], last: EntryID) -> set[EntryID]:
+    """The subset of ``ids`` that this group does not need. None is above ``last``."""
+    if group.pending:
+        ids = ids.difference(_among(group.pending, ids))
+    if group.dead_letters.listed:
+        ids = ids.difference(_among(group.dead_letters.listed, ids))
+    if group.passed_over.count:
+        ids = {id_ for id_ in ids if not group.passed_over.holds(group.stream, id_)}
+    if last > group.head:
+        leases = group.mode.leases  # In Redis, everything above the head is new.
+        ids = {
+            id_ for id_ in ids if id_ <= group.head or (leases and id_ in group.ahead)
+        }
+    return ids
 
 
 def _among(known: Container[EntryID], ids: Iterable[EntryID]) -> Sequence[EntryID]:
@@ -243,8 +287,11 @@ def _among(known: Container[EntryID], ids: Iterable[EntryID]) -> Sequence[EntryI
 
 def _lowest_needed(group: Group) -> EntryID:
     """A lower bound for the IDs that the group needs."""
-    pending = next(group.pending_from(), MAX_ID)
-    letters = group.dead_letters.between(MIN_ID, MAX_ID)
-    letter = next((letter.id for letter in letters), MAX_ID)
     over = group.passed_over
-    return min(pending, letter, over.masks[0].first if over.count else group.head + 1)
+    lowest = over.masks[0].first if over.count else group.head + 1
+    if group.pending:
+        lowest = min(lowest, next(group.pending_from(), MAX_ID))
+    if group.dead_letters.listed:
+        for letter in group.dead_letters.between(MIN_ID, lowest):
+            return letter.id
+    return lowest

@@ -143,6 +143,7 @@ class Stream(Value):
         "releases",
         "schedule",
         "settings",
+        "slow_group",
         "spared_until",
         "unique",
     )  # fmt: skip
@@ -156,6 +157,7 @@ class Stream(Value):
         self.length = 0
         self.nodes: list[Node] = []
         self.groups: dict[bytes, Group] = {}
+        self.slow_group = 0  # Index of the one that last kept entries from deletion.
         self.heads_max: EntryID = MAX_ID  # See note_added().
         self.producers: Producers | None = None  # State of idempotent XADD.
         self.settings = PLAIN
