@@ -5,7 +5,7 @@ Each connection counts its own bytes; this adds those of closed connections.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -15,20 +15,18 @@ if TYPE_CHECKING:
 class Traffic:
     """``connections`` returns the open connections."""
 
-    def __init__(self, connections: Callable[[], Iterable[Connection]]) -> None:
+    def __init__(self, connections: Callable[[], Sequence[Connection]]) -> None:
         self._connections = connections
         self._closed_received_bytes = self._closed_sent_bytes = 0
         self.closed_for_input = 0  # Clients closed for client-query-buffer-limit.
 
-    @property
-    def received_bytes(self) -> int:
-        live = sum(connection.received_bytes for connection in self._connections())
-        return self._closed_received_bytes + live
-
-    @property
-    def sent_bytes(self) -> int:
-        live = sum(connection.sent_bytes for connection in self._connections())
-        return self._closed_sent_bytes + live
+    def totals(self) -> tuple[int, int]:
+        """The bytes received, and those sent."""
+        received, sent = self._closed_received_bytes, self._closed_sent_bytes
+        for connection in self._connections():
+            received += connection.received_bytes
+            sent += connection.sent_bytes
+        return received, sent
 
     def add_closed(self, connection: Connection) -> None:
         """Keep the totals of a connection that has closed."""
@@ -37,6 +35,7 @@ class Traffic:
 
     def clear(self) -> None:
         """Reset the totals, without touching the connections' own counters."""
-        self._closed_received_bytes -= self.received_bytes
-        self._closed_sent_bytes -= self.sent_bytes
+        received, sent = self.totals()
+        self._closed_received_bytes -= received
+        self._closed_sent_bytes -= sent
         self.closed_for_input = 0

@@ -1,7 +1,8 @@
-"""Startup memory, busy time and instantaneous rates, for INFO."""
+"""Memory at startup and of clients, busy time and instantaneous rates, for INFO."""
 
 from __future__ import annotations
 
+from felixresp.server.info.clients import ClientBuffers
 from felixresp.system.memory import resident_bytes
 
 _SAMPLE_MIN_MS = 1000
@@ -13,6 +14,7 @@ class Usage:
     def __init__(self, now_ms: int) -> None:
         self.started_ms = self._cleared_ms = now_ms
         self.startup_bytes, _ = resident_bytes()
+        self.buffers = ClientBuffers()
         self._idle_before_ms = 0
         self._measured: dict[str, tuple[int, int, float]] = {}
 

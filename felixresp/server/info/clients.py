@@ -1,0 +1,75 @@
+"""Sums over all connections, for INFO.
+
+Counters would cost every request something, so INFO pays instead, in compiled loops.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.due import NEVER
+from felixresp.server.net.client_info import query_bytes
+
+if TYPE_CHECKING:
+    from felixresp.server.net.connection import Connection
+
+_FEW_CLIENTS: Final = 100
+_SAMPLE_MS: Final = 1000
+
+
+class ClientCounts:
+    """How many clients are in each state right now."""
+
+    def __init__(self, connections: Sequence[Connection]) -> None:
+        self.connected = len(connections)
+        self.blocked = self.with_timeout = self.subscribed = self.watching = 0
+        for connection in connections:
+            if connection.blocked:
+                self.blocked += 1
+            if connection.waiter is not None and connection.waiter.deadline_ms != NEVER:
+                self.with_timeout += 1
+            if connection.subscriptions is not None:
+                self.subscribed += 1
+            if connection.watched:
+                self.watching += 1
+
+
+class ClientBuffers:
+    """The clients' memory, and their largest buffers. With many clients they are
+    measured at most once a second, as some libraries send INFO to connect."""
+
+    def __init__(self) -> None:
+        self.input_max = self.output_max = self.total_bytes = 0
+        self._valid_until_ms = 0
+
+    def update(
+        self, connections: Callable[[], Sequence[Connection]], now_ms: int
+    ) -> None:
+        if now_ms < self._valid_until_ms:
+            return
+        clients = connections()
+        if len(clients) > _FEW_CLIENTS:
+            self._valid_until_ms = now_ms + _SAMPLE_MS
+        self.input_max = self.output_max = 0
+        self.total_bytes = len(clients) * _idle_bytes(clients[0]) if clients else 0
+        for client in clients:
+            self._add(client)
+
+    def _add(self, client: Connection) -> None:
+        input_bytes = query_bytes(client, running=False)
+        output_bytes = client.output.size_bytes()
+        self.input_max = max(self.input_max, input_bytes)
+        self.output_max = max(self.output_max, output_bytes)
+        self.total_bytes += input_bytes + output_bytes + client.queued_bytes
+        waiter = client.waiter
+        for argument in client.parser.arguments if waiter is None else waiter.request:
+            self.total_bytes += len(argument)
+
+
+def _idle_bytes(client: Connection) -> int:
+    """What any connection takes with empty buffers."""
+    parts = client, client.context, client.output, client.transport, client.parser
+    return sum(map(sys.getsizeof, parts)) + sys.getsizeof([]) + sys.getsizeof(deque())
