@@ -76,7 +76,8 @@ def hand_out(  # noqa: PLR0913 - the arguments of XREADGROUP >
 
 def read_after(stream: Stream, after: EntryID, count: int) -> Entries:
     """Read entries for XREAD. A long reply is read lazily, as the socket drains."""
-    if stream.nodes and after >= stream.nodes[-1].first:  # Fast path: the last node.
+    nodes = stream.padded_nodes
+    if nodes and after >= nodes[-1].first:  # Fast path: the last node.
         _, entries = stream.read_after(after, count, NO_LIMIT)
         return Entries(len(entries), entries)
     return Entries(*stream.range(after + 1, MAX_ID, count, reverse=False))

@@ -197,7 +197,7 @@ def sweep_queue(releases: Releases, now_ms: int) -> int:
     nodes = stream.nodes
     until = nodes[_SWEEP_NODES].first if len(nodes) > _SWEEP_NODES else MAX_ID
     gone, position = trim_unneeded(stream, _ALL, until) if stream.groups else (0, None)
-    if nodes and nodes[0].first == until:
+    if stream.nodes and stream.nodes[0].first == until:
         return _SWEEP_NODES
     work = 0
     while position is not None and work < _SWEEP_WORK:

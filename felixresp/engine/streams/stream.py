@@ -70,19 +70,23 @@ _DUE_BYTES = 9
 _CRON_BYTES = 700
 _CRON_JOB_BYTES = 750
 _CRON_SAMPLES = 8
+_MOVES_MAX = 4096  # Nodes that are moved for each one removed at the front.
+# Stands for a removed node: sealed, empty and below every ID, so searches skip it.
+_REMOVED = Node(-1)
+_REMOVED.dead, _REMOVED.ids = 1, None
 
 
 def live_positions(
     stream: Stream, start: EntryID, end: EntryID, *, reverse: bool
 ) -> Iterator[tuple[Node, Sequence[int]]]:
     """Yield the nodes that overlap [start, end], with their live positions in it."""
-    nodes = stream.nodes
-    if not nodes or start > end or end < nodes[0].first:
+    nodes = stream.padded_nodes
+    if not nodes or start > end or end < nodes[stream.padding].first:
         return
-    low = stream.node_index(start) if start >= nodes[0].first else 0
+    low = stream.node_index(start) if start >= nodes[stream.padding].first else 0
     high = stream.node_index(end)
     for at in range(high, low - 1, -1) if reverse else range(low, high + 1):
-        node = nodes[at]
+        node = nodes[stream.padding + at]
         if not node.live:
             continue
         first = 0 if start <= node.first else stream.view(node).position(start)
@@ -138,7 +142,8 @@ class Stream(Value):
         "last_id",
         "length",
         "max_deleted_id",
-        "nodes",
+        "padded_nodes",
+        "padding",
         "producers",
         "releases",
         "schedule",
@@ -155,7 +160,9 @@ class Stream(Value):
         self.max_deleted_id: EntryID = 0
         self.entries_added = 0
         self.length = 0
-        self.nodes: list[Node] = []
+        # The nodes, after ``padding`` times _REMOVED; see _remove_nodes().
+        self.padded_nodes: list[Node] = []
+        self.padding = 0
         self.groups: dict[bytes, Group] = {}
         self.slow_group = 0  # Index of the one that last kept entries from deletion.
         self.heads_max: EntryID = MAX_ID  # See note_added().
@@ -179,6 +186,15 @@ class Stream(Value):
         self.dropped_nodes: list[Node] = []
         self._dropped_groups: list[int] = []
 
+    @property
+    def nodes(self) -> list[Node]:
+        """The nodes, without padding until the next trim or deletion. After one this
+        moves them all, so what runs for each job reads ``padded_nodes``."""
+        if self.padding:
+            del self.padded_nodes[: self.padding]
+            self.padding = 0
+        return self.padded_nodes
+
     def has_parts(self) -> bool:
         return True
 
@@ -193,9 +209,9 @@ class Stream(Value):
 
     def held_bytes(self) -> int:
         """Without the groups; see keys/group_sizes.py."""
-        size = _STREAM_BYTES + NODE_BYTES * len(self.nodes)
-        if self.nodes:
-            size += self.nodes[-1].open_bytes()
+        size = _STREAM_BYTES + NODE_BYTES * (len(self.padded_nodes) - self.padding)
+        if self.padded_nodes:
+            size += self.padded_nodes[-1].open_bytes()
         if self.producers is not None:
             size += _PRODUCERS_BYTES + self.producers.held_bytes()
         if self.unique is not None:
@@ -237,7 +253,7 @@ class Stream(Value):
 
     def _append(self, newest: IDParts, fields: list[bytes]) -> bytes:
         id_, ms, seq, ms_text = newest
-        node = self.nodes[-1] if self.nodes else None
+        node = self.padded_nodes[-1] if self.padded_nodes else None
         if self.spared_until and node is not None and node.last <= self.spared_until:
             node = None  # Redis has dropped it, and ``~`` shows where nodes begin.
         if node is None or is_full(node, fields, self.ledger.settings):
@@ -250,7 +266,7 @@ class Stream(Value):
         change = Appended(self, id_, encode_entry(id_text, fields), size, opens)
         self.apply_appended(change)
         if opens:
-            self.nodes[-1].field_names = fields[::2]
+            self.padded_nodes[-1].field_names = fields[::2]
         self._newest = newest
         self.ledger.changes.append(change)
         return id_text
@@ -284,9 +300,9 @@ class Stream(Value):
 
     def trim_below(self, before: EntryID) -> int:
         """Remove every entry below ``before`` and return their number."""
-        if not self.nodes:
+        if not self.padded_nodes:
             return 0
-        length, oldest = self.length, self.nodes[0]
+        length, oldest = self.length, self.padded_nodes[self.padding]
         if before <= (self.first_id() if oldest.live else oldest.last):
             return 0
         change = Trimmed(self, before)
@@ -338,10 +354,12 @@ class Stream(Value):
 
     def first_id(self) -> EntryID:
         """Return the first live entry's ID, or 0."""
-        nodes = self.nodes
+        nodes = self.padded_nodes
         if nodes and not nodes[0].dead & 1:  # Fast path: nearly always true.
             return nodes[0].first
-        node = next(filter(_live, nodes), None)
+        node = nodes[self.padding] if nodes else None
+        if node is not None and not node.live:
+            node = next(filter(_live, nodes), None)
         if node is None:
             return 0
         if not node.dead & 1:
@@ -350,7 +368,7 @@ class Stream(Value):
 
     def top_id(self) -> EntryID:
         """Return the last live entry's ID, or 0."""
-        node = next(filter(_live, reversed(self.nodes)), None)
+        node = next(filter(_live, reversed(self.padded_nodes)), None)
         if node is None:
             return 0
         at = (~node.dead & (1 << node.count) - 1).bit_length() - 1
@@ -387,8 +405,8 @@ class Stream(Value):
         """
         ids: list[EntryID] = []
         entries: list[bytes] = []
-        nodes = self.nodes
-        at = self.node_index(after) if nodes and after >= nodes[0].first else 0
+        nodes = self.padded_nodes
+        at = self._padded_index(after) if nodes and after >= nodes[0].first else 0
         budget_bytes = bytes_max
         for index in range(at, len(nodes)):
             node = nodes[index]
@@ -481,12 +499,12 @@ class Stream(Value):
     # --- applying changes: live and in recovery
 
     def apply_appended(self, change: Appended) -> None:
-        if not change.opens and self.nodes[-1].ids is None:
+        if not change.opens and self.padded_nodes[-1].ids is None:
             self.open_tail()  # Recovery only: live, _append() has done this.
         ledger = self.ledger
         if self.epoch != ledger.epoch:
             self.touch()
-        nodes, id_ = self.nodes, change.id
+        nodes, id_ = self.padded_nodes, change.id
         if change.opens:
             if nodes and nodes[-1].ids is not None:
                 ledger.full.append(self)
@@ -501,8 +519,7 @@ class Stream(Value):
     def apply_deleted(self, change: Deleted) -> None:
         for node in self.apply_thinned(change):
             if not node.live:
-                del self.nodes[self.node_index(node.first)]
-                self.drop_node(node)
+                self._remove_nodes(self.node_index(node.first), 1)
         self.max_deleted_id = max(self.max_deleted_id, *change.ids)
 
     def apply_thinned(self, change: Deleted | Thinned) -> Iterable[Node]:
@@ -533,20 +550,19 @@ class Stream(Value):
         return nodes
 
     def apply_trimmed(self, change: Trimmed) -> None:
-        before = change.before
-        first, whole = self.nodes[0].first, 0
-        while whole < len(self.nodes) and self.nodes[whole].last < before:
-            whole += 1
-        partial = self.nodes[whole] if whole < len(self.nodes) else None
+        before, nodes, stop = change.before, self.padded_nodes, self.padding
+        first = nodes[stop].first
+        while stop < len(nodes) and nodes[stop].last < before:
+            stop += 1
+        dropped = nodes[self.padding : stop]
+        partial = nodes[stop] if stop < len(nodes) else None
         mask = 0
         if partial is not None and partial.first < before:
             mask = (1 << self.view(partial).position(before)) - 1 & ~partial.dead
         self.touch()
-        removed = sum(node.live for node in self.nodes[:whole]) + mask.bit_count()
-        dropped = self.nodes[:whole]
-        for node in dropped:
-            self.drop_node(node)
-        del self.nodes[:whole]
+        removed = sum(node.live for node in dropped) + mask.bit_count()
+        if dropped:
+            self._remove_nodes(0, len(dropped))
         if partial is not None and mask:
             self._mark_deleted(partial, mask)
         self.length -= removed
@@ -678,14 +694,14 @@ class Stream(Value):
 
         This is needed after a restart, or when the nodes after it were dropped.
         """
-        if self.nodes and self.nodes[-1].ids is None:
-            self.view(self.nodes[-1])
+        if self.padded_nodes and self.padded_nodes[-1].ids is None:
+            self.view(self.padded_nodes[-1])
             self._view = self._sealed = None
-            self.ledger.cache.unseal(self.nodes[-1])
+            self.ledger.cache.unseal(self.padded_nodes[-1])
 
     def seal(self) -> None:
         """Seal all nodes before the last one."""
-        nodes = self.nodes
+        nodes = self.padded_nodes
         start = len(nodes) - 1
         while start > 0 and nodes[start - 1].ids is not None:
             start -= 1
@@ -716,6 +732,19 @@ class Stream(Value):
         if node.ids is None:
             self.changed_nodes[node] = None
 
+    def _remove_nodes(self, at: int, count: int) -> None:
+        """Drop ``count`` nodes from index ``at`` on. Near the front of a long stream
+        they leave padding, so that the later ones move only now and then."""
+        nodes, padding = self.padded_nodes, self.padding
+        start, stop = padding + at, padding + at + count
+        for node in nodes[start:stop]:
+            self.drop_node(node)
+        if stop * _MOVES_MAX < len(nodes):
+            nodes[padding:stop] = [_REMOVED] * count + nodes[padding:start]
+            self.padding += count
+        else:
+            del self.nodes[at : at + count]
+
     def drop_node(self, node: Node) -> None:
         self.changed_nodes.pop(node, None)
         self.dropped_nodes.append(node)
@@ -727,7 +756,10 @@ class Stream(Value):
 
     def node_index(self, id_: EntryID) -> int:
         """Return the index of the last node that starts at or below ``id_``."""
-        nodes = self.nodes
+        return self._padded_index(id_) - self.padding
+
+    def _padded_index(self, id_: EntryID) -> int:
+        nodes = self.padded_nodes
         if id_ >= nodes[-1].first:
             return len(nodes) - 1
         if len(nodes) > 1 and id_ >= nodes[-2].first:  # Where groups mostly read.
@@ -750,9 +782,10 @@ class Stream(Value):
         return low - 1
 
     def _find(self, id_: EntryID) -> tuple[View, int] | None:
-        if not self.nodes or not self.nodes[0].first <= id_ <= self.nodes[-1].last:
+        nodes = self.padded_nodes
+        if not nodes or not nodes[0].first <= id_ <= nodes[-1].last:
             return None
-        node = self.nodes[self.node_index(id_)]
+        node = nodes[self._padded_index(id_)]
         if id_ > node.last:
             return None
         view = self.view(node)
