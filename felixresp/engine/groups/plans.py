@@ -121,7 +121,7 @@ def plan_new(group: Group, limit: int, bytes_max: int, *, joined: bool) -> New:
     stream, head = group.stream, group.head
     if head >= group.out_of_turn:
         unread = stream.length - group.passed
-        ids, entries = stream.nodes[-1].newest(unread, limit)
+        ids, entries = stream.padded_nodes[-1].newest(unread, limit)
         if not ids or total_bytes(entries) >= bytes_max:
             joined = joined and group.activity.unchecked_reads > 0  # For task names.
             ids, entries = stream.read_after(head, limit, bytes_max, joined=joined)

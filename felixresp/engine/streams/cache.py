@@ -117,7 +117,7 @@ def need(
     ones. A caller that has already skipped ``passed`` entries may skip as many again,
     so the requests double in size.
     """
-    nodes, wanted, counted = stream.nodes, dict[Node, None](), 0
+    nodes, wanted, counted = stream.padded_nodes, dict[Node, None](), 0
     for id_ in ids:
         if counted >= passed and (counted >= count_max or bytes_max <= 0):
             break
