@@ -250,3 +250,24 @@ def test_groups_that_left_memory_are_asked_for(policy: bytes) -> None:
 
     assert missing.value.groups == [group]
     assert world.changes() == []
+
+
+@pytest.mark.parametrize("stride", [1, -1, 17])
+def test_many_groups_that_acknowledge_ask_few_others(stride: int) -> None:
+    world = World(entries=1)
+    for number in range(59):
+        world.keyspace.create_group(world.stream, b"%d" % number, 0, None)
+    groups = list(world.stream.groups.values())
+    for world.group in groups:
+        world.poll()
+
+    codes, asked = [], 0
+    for turn in range(60):
+        for group in groups:
+            group.used = False
+        world.group = groups[turn * stride % 60]
+        codes += world.xackdel(1, policy=ACKED)
+        asked += sum(group.used for group in groups)
+
+    assert codes == [KEPT] * 59 + [DELETED]
+    assert asked <= 4 * 60

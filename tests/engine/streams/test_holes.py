@@ -145,3 +145,14 @@ def _delete_at_random(chance: random.Random) -> None:
             assert below(world, number) == [wanted]
             last = number
         left = left[len(given) :]
+
+
+def test_trims_past_a_group_keep_one_hole() -> None:
+    world = World(entries=60)
+    world.delete(52)
+    for number in range(2, 52):
+        world.stream.trim_below(number << 64)
+
+    assert len(world.group.holes) == 2
+    assert world.poll(count=2) == [51, 53]
+    assert below(world, 51, 53) == [50, 1]

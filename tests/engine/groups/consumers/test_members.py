@@ -455,3 +455,43 @@ def test_reserved_entries_are_handed_out_page_by_page_at_a_steady_cost() -> None
     assert [number for page in given for number in page] == list(range(1001, 3001))
     (member,) = world.group.consumers[b"alice"].members.values()
     assert len(member.connections[2].reserved) <= 100
+
+
+def test_many_consumers_expire_on_time_and_are_sorted_once() -> None:
+    world = World()
+    for number in range(600):
+        world.at(number * 1000)
+        world.member(b"%d" % number, client=7 if number == 3 else 0)
+    world.run_to(DAY_MS + 10)
+    order, consumers = world.group.expiry_order, world.group.consumers
+    world.member(b"1")
+    world.remove_consumer(b"2")
+    world.member(b"2")
+    world.remove_consumer(b"4")
+
+    for number in range(5, 20):
+        world.run_to(DAY_MS + number * 1000 + 10)
+        assert b"%d" % number not in consumers
+        assert b"%d" % (number + 1) in consumers
+    assert order is not None
+    assert world.group.expiry_order is order
+
+    world.run_to(2 * DAY_MS)
+    assert set(consumers) == {b"1", b"2", b"3"}
+    world.detach(7)
+    world.run_to(2 * DAY_MS + DAY_MS // 24)
+    assert not consumers
+    assert world.group.expiry_order is None
+
+
+def test_consumers_that_expire_together_go_in_steps() -> None:
+    world = World()
+    for number in range(600):
+        world.member(b"%d" % number)
+    world.configure(consumer_expiry_ms=DAY_MS // 2)
+    world.run_to(5000)
+    world.configure(consumer_expiry_ms=1000)
+
+    for now_ms, left in (6000, 350), (6001, 100), (6002, 0):
+        world.run_to(now_ms)
+        assert len(world.group.consumers) == left
