@@ -23,6 +23,7 @@ from tests.bench.operations import (
     backup_pause,
     finding,
     gaps,
+    growth,
     many_jobs,
     pages,
     recovery,
@@ -57,7 +58,7 @@ _NEEDS = {
     **dict.fromkeys(("scheduling", "shared"), ("gcc",)),
     "training": ("gcc", "npm"),
     **dict.fromkeys(("goals", "drain", "memory", "types"), ("gcc", _PEERS)),
-    **dict.fromkeys(("wake", "large", "gaps"), (_PEERS,)),
+    **dict.fromkeys(("wake", "large", "gaps", "growth"), (_PEERS,)),
     "frameworks": ("npm", _PEERS),
     **dict.fromkeys(("tasks", "celery"), (_PEERS,)),
     "shards": ("gcc", "haproxy", "initdb"),
@@ -122,7 +123,7 @@ def _missing(options: argparse.Namespace) -> str:
     needs = _NEEDS.get(options.run, ())
     if getattr(options, "redis", False):
         needs += (_PEERS,)
-    lacks_valkey = _PEERS in needs and not valkey()
+    lacks_valkey = _PEERS in needs and options.run != "growth" and not valkey()
     return missing(*needs) or (VALKEY_MISSING if lacks_valkey else "")
 
 
@@ -173,6 +174,9 @@ def _add_growing(runs: Subparsers) -> None:
     scaled.add_argument("--rounds", type=int, default=5)
     scaled.add_argument("--scale", type=float, default=1.0, help="less than 1: smaller")
     scaled.add_argument("rows", nargs="*", help="words in the names of the rows")
+    grown = runs.add_parser("growth", help="one operation at ten times the size")
+    grown.add_argument("--only", choices=growth.SHAPES, nargs="+", default=())
+    grown.add_argument("--scale", type=float, default=1.0, help="less than 1: smaller")
     crowded = runs.add_parser("crowd", help="many workers that stay connected")
     crowded.add_argument("--workers", type=int, default=5000)
     crowded.add_argument("--beside", type=int, default=100, help="so few workers")
@@ -256,6 +260,7 @@ _RUNS: Mapping[str, Run] = {
     "joins": lambda o: joins.measure(o.sizes),
     "outbox": lambda o: outbox.measure(o.rows, o.singles),
     "scaling": lambda o: scaling.measure(o.rows, o.rounds, o.scale),
+    "growth": lambda o: growth.measure(o.only, o.scale),
     "crowd": lambda o: crowd.measure(o.workers, o.beside, o.rounds, redis=o.redis),
     "drain": lambda o: drain.compare(o.entries, o.rounds, o.consumers, o.count),
     "idle": lambda o: idle.measure(o.readers, o.groups, o.seconds),

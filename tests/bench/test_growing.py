@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from tests.bench.collections import rates, sizes
-from tests.bench.operations import backup, backup_pause, recovery
+from tests.bench.operations import backup, backup_pause, growth, recovery
 from tests.bench.soak import run as soak
 from tests.bench.streams import (
     crowd,
@@ -36,6 +36,7 @@ RUNS: dict[str, Callable[[], Iterator[str]]] = {
     "crowd of redis": lambda: crowd.measure(3, 2, 1, redis=True),
     "drain": lambda: drain.compare(2000, 1, 2, 100),
     "footprint": lambda: footprint.measure([500], 100_000),
+    "growth": lambda: growth.measure((), 0.001),
     "idle": lambda: idle.measure(5, 5, 0.01, wait_s=0),
     "suspended": lambda: suspended.measure(150, 2, 0.01),
     "large": lambda: large.compare([100_000], 200_000),
@@ -56,6 +57,8 @@ RUNS: dict[str, Callable[[], Iterator[str]]] = {
 @pytest.mark.parametrize("name", RUNS)
 def test_it_runs_to_its_end(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup, "_LOAD", replace(backup._LOAD, messages=200))
+    monkeypatch.setattr(growth, "_SECOND_S", 0.01)
+    monkeypatch.setattr(growth, "_ROUNDS", 1)
 
     assert list(RUNS[name]())
 
