@@ -73,6 +73,7 @@ class Channels:
         self._subscribers: dict[Kind, dict[bytes, dict[int, None]]] = {
             kind: {} for kind in Kind
         }
+        self.client_count = 0  # Of those with a subscription.
         self._matchers: dict[bytes, Callable[[bytes], object]] = {}
         self.has_other_shards = self.other_shards_want_events = False
         # By client: its subscriptions that ask for the events of all shards.
@@ -89,6 +90,7 @@ class Channels:
     def subscribe(self, client: Client, kind: Kind, name: bytes) -> None:
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
+            self.client_count += 1
         subscriptions = client.subscriptions
         if name in subscriptions.names[kind]:
             return
@@ -108,6 +110,7 @@ class Channels:
         subscriptions.bytes -= size_bytes(name)
         if not any(subscriptions.names.values()):
             client.subscriptions = None
+            self.client_count -= 1
         if wants_all_events(client, kind, name):
             self.event_listeners[client.id] -= 1
             if not self.event_listeners[client.id]:

@@ -1,7 +1,4 @@
-"""Sums over all connections, for INFO.
-
-Counters would cost every request something, so INFO pays instead, in compiled loops.
-"""
+"""What INFO can learn only by visiting all connections."""
 
 from __future__ import annotations
 
@@ -10,31 +7,26 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from felixresp.engine.due import NEVER
 from felixresp.server.net.client_info import query_bytes
 
 if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
+    from felixresp.server.server import Server
 
 _FEW_CLIENTS: Final = 100
 _SAMPLE_MS: Final = 1000
 
 
-class ClientCounts:
-    """How many clients are in each state right now."""
+def count_blocked(server: Server) -> int:
+    if server.pause is None:
+        return server.waiters.count
+    return sum(client.blocked for client in server.connections())
 
-    def __init__(self, connections: Sequence[Connection]) -> None:
-        self.connected = len(connections)
-        self.blocked = self.with_timeout = self.subscribed = self.watching = 0
-        for connection in connections:
-            if connection.blocked:
-                self.blocked += 1
-            if connection.waiter is not None and connection.waiter.deadline_ms != NEVER:
-                self.with_timeout += 1
-            if connection.subscriptions is not None:
-                self.subscribed += 1
-            if connection.watched:
-                self.watching += 1
+
+def count_watching(server: Server) -> int:
+    if not server.dataset.keyspace.watches.versions:
+        return 0
+    return sum(bool(client.watched) for client in server.connections())
 
 
 class ClientBuffers:

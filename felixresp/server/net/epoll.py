@@ -72,6 +72,7 @@ class Sockets:
         self.wakeup_requested = False
         self.idle_ms = 0  # Total time spent waiting for events.
         self._server = server
+        self.traffic = server.traffic
         self.epoll = select.epoll()
         self._wait = native.wait if COMPILED else select.epoll.poll
         # Input offset per client that must be served before timeouts may fire.
@@ -408,6 +409,7 @@ class SocketTransport(Transport):
             self.write(b"")
         if ciphertext:
             connection.received_bytes += len(ciphertext) - len(data)
+            self._sockets.traffic.received_bytes += len(ciphertext) - len(data)
         if data:
             connection.data_received(data)
         if tls.ended and not self._closing:
@@ -449,6 +451,7 @@ class SocketTransport(Transport):
                 self._disconnect(error)
                 return
             self._sent_bytes += sent
+            self._sockets.traffic.sent_bytes += sent
             if sent == len(data):
                 return
             self._unsent += memoryview(data)[sent:]
@@ -513,6 +516,7 @@ class SocketTransport(Transport):
             self._disconnect(error)
             return
         self._sent_bytes += sent
+        self._sockets.traffic.sent_bytes += sent
         del self._unsent[:sent]
         if not self._unsent:
             self._set_events(self._events & ~_OUT)

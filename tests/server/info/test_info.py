@@ -6,11 +6,13 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from conformance import servers
 from felixresp.config import Settings
+from felixresp.server.info.clients import ClientBuffers
 from felixresp.server.server import Server
 from tests.server.running import Peer, RunningServer, journal_store
 from tests.support.memory_store import Deferred, MemoryStore
@@ -519,3 +521,30 @@ def calls_us(fields: dict[str, str]) -> int:
     """Of all commands, and EXEC too."""
     lines = [line for name, line in fields.items() if name.startswith("cmdstat_")]
     return sum(int(line.split("usec=")[1].split(",")[0]) for line in lines)
+
+
+def test_many_clients_are_counted_at_once_and_measured_once_a_second(
+    running: RunningServer,
+) -> None:
+    client, others = running.connect(), [running.connect_raw() for _ in range(100)]
+    client.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+    client.call("XGROUP", "CREATE", "s", "h", 0)
+    others[0].sendall(b"XREADGROUP GROUP g c BLOCK 60000 STREAMS s >\r\n")
+    others[1].sendall(b"XREADGROUP GROUP h c BLOCK 0 STREAMS s >\r\n")
+    others[2].sendall(b"XREAD BLOCK 0 STREAMS s t $ $\r\n")
+    others[3].sendall(b"SUBSCRIBE a b\r\n")
+    names = "blocked_clients", "clients_in_timeout_table", "pubsub_clients"
+    names += ("total_blocking_keys_on_nokey",)
+    until(lambda: info(client)["connected_clients"] == "101")
+    until(lambda: "".join(shown(client, names).values()) == "3111")
+
+    connections, buffers = Mock(), ClientBuffers()
+    connections.return_value = running.look(lambda server: server.connections())
+    for now_ms, visits in (5000, 1), (5999, 1), (6000, 2):
+        buffers.update(connections, now_ms)
+        assert connections.call_count == visits
+
+    for at, counts in enumerate(["2011", "1010", "0010", "0000"]):
+        others[at].close()
+        running.until(lambda server, at=at: server.connected == 100 - at)
+        assert "".join(shown(client, names).values()) == counts
