@@ -40,6 +40,7 @@ from tests.bench.streams import (
     idle,
     large,
     memory,
+    pipelines,
     scaling,
     scheduling,
     suspended,
@@ -57,7 +58,9 @@ _NEEDS = {
     **dict.fromkeys(("scaling", "crowd", "recovery", "backup"), ("gcc",)),
     **dict.fromkeys(("scheduling", "shared"), ("gcc",)),
     "training": ("gcc", "npm"),
-    **dict.fromkeys(("goals", "drain", "memory", "types"), ("gcc", _PEERS)),
+    **dict.fromkeys(
+        ("goals", "drain", "memory", "types", "pipelines"), ("gcc", _PEERS)
+    ),
     **dict.fromkeys(("wake", "large", "gaps", "growth"), (_PEERS,)),
     "frameworks": ("npm", _PEERS),
     **dict.fromkeys(("tasks", "celery"), (_PEERS,)),
@@ -128,6 +131,9 @@ def _missing(options: argparse.Namespace) -> str:
 
 
 def _add_features(runs: Subparsers) -> None:
+    piped = runs.add_parser("pipelines", help="their rate, and another client's p99")
+    piped.add_argument("--rounds", type=int, default=3)
+    piped.add_argument("--seconds", type=float, default=4, help="of each load")
     timed = runs.add_parser("scheduling", help="lanes, and entries for later")
     timed.add_argument("--only", choices=_SCHEDULING, nargs="+", default=_SCHEDULING)
     timed.add_argument("--rounds", type=int, default=5)
@@ -251,6 +257,7 @@ _SCHEDULING: Mapping[str, Run] = {
 }
 _RUNS: Mapping[str, Run] = {
     "scheduling": lambda o: _parts(_SCHEDULING, o),
+    "pipelines": lambda o: pipelines.measure(o.rounds, o.seconds),
     "types": lambda o: _parts(_TYPES, o),
     "frameworks": lambda o: jobs.measure(o.only, o.venvs, o.rounds, o.jobs),
     "celery": lambda o: brokers.measure(o.only, o.rounds, o.jobs),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice
 
 from felixresp.commands.args import Args
@@ -17,6 +17,7 @@ from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, one_key
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Consumer
+from felixresp.engine.groups.consumers.held import held_from
 from felixresp.engine.groups.consumers.ownership import (
     count_owned,
     name_of_unowned,
@@ -33,7 +34,6 @@ from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply
 
 _FULL_COUNT = 10
-_MANY = 100  # With this many times COUNT pending entries, scanning beats sorting.
 
 _CONSUMER = (
     b"%b\r\n$4\r\nname\r\n$%d\r\n%b\r\n$9\r\nseen-time\r\n:%d\r\n"
@@ -186,9 +186,9 @@ def _full_group(group: Group, count: int | None, resp: int) -> Reply:
     """One group of XINFO STREAM FULL. ``count`` limits each PEL; None shows all."""
     members = _sorted_consumers(group)
     held = {member: count_owned(group, member) for member in members}
-    first = _first_held(group, held, count)
     encoded = [
-        _full_consumer(group, m, held[m], first.get(m, ()), resp) for m in members
+        _full_consumer(group, m, held[m], _first_owned(group, m, count), resp)
+        for m in members
     ]
     return Map(
         (
@@ -204,29 +204,9 @@ def _full_group(group: Group, count: int | None, resp: int) -> Reply:
     )
 
 
-def _first_held(
-    group: Group, held: Mapping[Consumer, int], count: int | None
-) -> Mapping[Consumer, Sequence[EntryID]]:
-    """The first ``count`` pending IDs of each consumer that has any. For consumers with
-    many, one shared scan of the PEL replaces sorting all their IDs."""
-    found: dict[Consumer, list[EntryID]] = {}
-    searched: set[Consumer] = set()
-    for consumer, pending in held.items():
-        if count is not None and pending > _MANY * count:
-            searched.add(consumer)
-            found[consumer] = []
-        elif pending:
-            ids = group.held_by(consumer)
-            found[consumer] = [id_ for id_ in ids if owner_of(group, id_)][:count]
-    for id_ in group.pending_from() if searched else ():
-        holder = owner_of(group, id_)
-        if holder in searched:
-            found[holder].append(id_)
-            if len(found[holder]) == count:
-                searched.remove(holder)
-                if not searched:
-                    break
-    return found
+def _first_owned(group: Group, consumer: Consumer, count: int | None) -> list[EntryID]:
+    held = held_from(group, consumer, MIN_ID)
+    return list(islice((id_ for id_ in held if owner_of(group, id_)), count))
 
 
 def _full_pending(group: Group, ids: Iterable[EntryID]) -> Reply:

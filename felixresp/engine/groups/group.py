@@ -58,7 +58,7 @@ from felixresp.engine.streams.snapshots import (
 )
 
 if TYPE_CHECKING:
-    from felixresp.engine.groups.consumers.members import ExpiryOrder
+    from felixresp.engine.groups.consumers.members import SweepOrder
     from felixresp.engine.groups.consumers.redeliveries import Redeliveries
     from felixresp.engine.groups.dlq.limit import DlqSweep
     from felixresp.engine.groups.idle import IdleOrder
@@ -99,7 +99,6 @@ class Group:
         "dlq_sweep",
         "entries_read",
         "evicted_counts",
-        "expiry_order",
         "head",
         "histories",
         "holes",
@@ -133,6 +132,7 @@ class Group:
         "stream",
         "suspended",
         "sweep_ms",
+        "sweep_order",
         "tallies",
         "used",
         "vanished",
@@ -183,7 +183,7 @@ class Group:
         self.lapsing: tuple[HandOut, int] | None = None  # How far an expiry got.
         self.armed_ms: int | None = None  # Timer that expires claims and delays.
         self.sweep_ms: int | None = None  # Timer that drops unused consumers.
-        self.expiry_order: ExpiryOrder | None = None  # Only with many consumers.
+        self.sweep_order: SweepOrder | None = None  # Only with many consumers.
         self.dlq_sweep: DlqSweep | None = None  # Only from max-dead-letters on.
         # Client ID that RECLAIM reserved each entry for.
         self.reserved: dict[EntryID, int] = {}

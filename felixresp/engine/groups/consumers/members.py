@@ -34,7 +34,7 @@ _RECHECKS = 24
 _STEP_CONSUMERS = 250  # A sweep looks at so many; then other clients get a turn.
 
 
-class ExpiryOrder:
+class SweepOrder:
     """When to look at each consumer, during one expiry period.
 
     Consumers that are created or seen meanwhile cannot expire within it, so commands
@@ -175,7 +175,7 @@ def sweep_soon(group: Group, now_ms: int) -> None:
 def begin_sweeps(group: Group, now_ms: int) -> None:
     """Schedule the first sweep and look-ahead of a group loaded from a store or a
     RESTORE payload."""
-    group.starting, group.expiry_order = bool(group.owed), None
+    group.starting, group.sweep_order = bool(group.owed), None
     group.look_ahead()
     due_ms = now_ms + group.settings.group_consumer_expiry_ms
     if group.owed:
@@ -188,17 +188,17 @@ def drop_unused(group: Group, now_ms: int) -> None:
     """Delete expired consumers that have no pending entries and no connection, and
     unlearn the visibility timeout that only they needed."""
     group.starting = False
-    order = group.expiry_order
+    order = group.sweep_order
     if (
         order is None
         or order.expiry_ms != group.settings.group_consumer_expiry_ms
         or (order.until_ms <= now_ms and not order.unsorted)
     ):
-        order = ExpiryOrder(group, now_ms)
-    is_new = order is not group.expiry_order
+        order = SweepOrder(group, now_ms)
+    is_new = order is not group.sweep_order
     if _drop_due(group, order, now_ms) or is_new:
         forget(group)
-    group.expiry_order = order if len(group.consumers) > _STEP_CONSUMERS else None
+    group.sweep_order = order if len(group.consumers) > _STEP_CONSUMERS else None
     if order.has_due(now_ms):
         group.sweep_at(now_ms + 1)
     elif group.consumers:
@@ -206,7 +206,7 @@ def drop_unused(group: Group, now_ms: int) -> None:
         group.sweep_at(max(due_ms, now_ms + _SWEEP_MS))
 
 
-def _drop_due(group: Group, order: ExpiryOrder, now_ms: int) -> bool:
+def _drop_due(group: Group, order: SweepOrder, now_ms: int) -> bool:
     """One step of a sweep. Returns whether the learned timeout may be lower now."""
     left, may_be_lower = _STEP_CONSUMERS, False
     recheck_ms = now_ms + max(order.expiry_ms // _RECHECKS, _SWEEP_MS)

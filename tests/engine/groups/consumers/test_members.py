@@ -463,7 +463,7 @@ def test_many_consumers_expire_on_time_and_are_sorted_once() -> None:
         world.at(number * 1000)
         world.member(b"%d" % number, client=7 if number == 3 else 0)
     world.run_to(DAY_MS + 10)
-    order, consumers = world.group.expiry_order, world.group.consumers
+    order, consumers = world.group.sweep_order, world.group.consumers
     world.member(b"1")
     world.remove_consumer(b"2")
     world.member(b"2")
@@ -474,14 +474,14 @@ def test_many_consumers_expire_on_time_and_are_sorted_once() -> None:
         assert b"%d" % number not in consumers
         assert b"%d" % (number + 1) in consumers
     assert order is not None
-    assert world.group.expiry_order is order
+    assert world.group.sweep_order is order
 
     world.run_to(2 * DAY_MS)
     assert set(consumers) == {b"1", b"2", b"3"}
     world.detach(7)
     world.run_to(2 * DAY_MS + DAY_MS // 24)
     assert not consumers
-    assert world.group.expiry_order is None
+    assert world.group.sweep_order is None
 
 
 def test_consumers_that_expire_together_go_in_steps() -> None:
