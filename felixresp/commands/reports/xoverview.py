@@ -324,7 +324,7 @@ class _Overview:
         stream, hour = row.stream, self._options.hour
         user = self._ctx.server.users.effective_user(self._ctx.client)
         for group in list(stream.groups.values()):
-            if user and user.may_see(_NAME, stream.key, group.name):
+            if group.exists and user and user.may_see(_NAME, stream.key, group.name):
                 status = GroupStatus(group, self._now_ms, self._ahead_ms)
                 row.add(status)
                 if hour:
