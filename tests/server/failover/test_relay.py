@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import socket
+import struct
 from asyncio import StreamReader, StreamWriter
 from contextlib import suppress
 from types import SimpleNamespace
@@ -16,9 +17,11 @@ from felixresp.config import Settings
 from felixresp.protocol.preamble import GREETING, make_preamble
 from felixresp.protocol.probe import PROBE, STANDING_BY
 from felixresp.server.failover.relay import Relay
+from felixresp.server.net.event_loop import Loop
 from felixresp.storage.shared import Primary
 from felixresp.system.gc_tuning import gc_paused
 from tests.server.running import WAIT_S
+from tests.support.cycles import no_cycles
 from tests.support.server_process import HOST
 
 SECRET, NODE = "s3cret", "b" * 40
@@ -148,3 +151,44 @@ def test_a_connection_accepted_during_the_takeover_is_not_left_hanging(turns):
     with socket.create_server((HOST, 0)) as listener, gc_paused():
         listener.setblocking(False)
         assert asyncio.run(take_over(listener)) == b""
+
+
+@pytest.mark.parametrize("request_", [b"", PING])
+@pytest.mark.parametrize("resets", [False, True])
+def test_a_client_that_has_left_leaves_no_cycle(request_: bytes, resets: bool) -> None:
+    async def own(reader: StreamReader, writer: StreamWriter) -> None:
+        writer.write(GREETING + b"+PONG\r\n")
+        await reader.read()
+        writer.close()
+
+    async def until_tasks(*, others: bool) -> None:
+        while (len(asyncio.all_tasks()) > 1) != others:
+            await asyncio.sleep(0)
+
+    async def visit(address: tuple[str, int]) -> None:
+        reader, writer = await asyncio.open_connection(*address)
+        writer.write(request_)
+        await (reader.readline() if request_ else until_tasks(others=True))
+        linger = socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0)
+        writer.get_extra_info("socket").setsockopt(*linger)
+        writer.close()
+        await until_tasks(others=False)
+        for _ in range(5):  # Turns of the loop, in which the transports close.
+            await asyncio.sleep(0)
+
+    async def run(here: socket.socket) -> None:
+        store: Any = SimpleNamespace(secret=SECRET, node=NODE)
+        relay = Relay(store, Settings(), 10)
+        await relay.open([here])
+        owner = await asyncio.start_server(own, HOST, 0)
+        async with asyncio.timeout(WAIT_S), owner:
+            relay.follow(Primary(*owner.sockets[0].getsockname()))
+            with no_cycles():
+                await visit(here.getsockname())
+        relay.close()
+
+    with (
+        socket.create_server((HOST, 0)) as here,
+        asyncio.Runner(loop_factory=Loop) as runner,
+    ):
+        runner.run(run(here))

@@ -9,10 +9,11 @@ import pytest
 
 from felixresp.config import Settings
 from felixresp.engine.groups.group import Group
+from felixresp.server.net import event_loop
 from felixresp.server.net.connection import Connection
 from felixresp.server.server import Server
-from felixresp.system.gc_tuning import gc_paused
 from tests.server.running import Peer, RunningServer
+from tests.support.cycles import no_cycles
 from tests.support.memory_store import MemoryStore
 
 CREATE = "XGROUP CREATE s g 0 MKSTREAM"
@@ -21,7 +22,9 @@ ADD = "XADD s * f v"
 
 
 @pytest.fixture
-def running() -> Iterator[RunningServer]:
+def running(request, monkeypatch) -> Iterator[RunningServer]:
+    if getattr(request, "param", "") == "asyncio":
+        monkeypatch.setattr(event_loop, "AVAILABLE", False)
     with RunningServer(MemoryStore(Settings())) as server:
         yield server
 
@@ -45,6 +48,7 @@ def call(client: Peer, *lines: str) -> None:
         "*1\r\n$nonsense",
     ],
 )
+@pytest.mark.parametrize("running", ["epoll", "asyncio"], indirect=True)
 def test_a_closed_connection_is_freed_without_a_search(
     running: RunningServer, sent: str
 ) -> None:
@@ -53,12 +57,12 @@ def test_a_closed_connection_is_freed_without_a_search(
         return sum(type(c) is Connection and c.context.server is server for c in things)
 
     call(running.connect(), CREATE)
-    with gc_paused():
+    with no_cycles():
         with running.connect_raw() as client:
             client.sendall(f"{sent}\r\n".encode())
         running.until(lambda server: server.connections_received == 2)
 
-        running.until(lambda server: count(server) == 1)
+        running.until(lambda server: count(server) == 0)  # Of the new ones.
 
 
 @pytest.mark.parametrize(
