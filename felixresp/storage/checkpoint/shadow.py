@@ -129,7 +129,9 @@ def _read_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:
     }
     for key, data in stored.get("groups", list(paused)):
         group = paused[key]
-        group.paused_ms = records.decode_group(group.stream, 0, data).paused_ms
+        decoded = records.decode_group(group.stream, 0, data)
+        group.paused_ms = decoded.paused_ms
+        decoded.limits = None  # They refer back to it.
     consumers = {
         records.consumer_key(each.group.stream.number, each.number, number): consumer
         for each in snapshots
