@@ -13,7 +13,6 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Sequence
-from functools import partial
 from socket import socket
 
 from felixresp import __version__, build_info
@@ -64,9 +63,6 @@ from felixresp.system.systemd import (
 )
 
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-# Garbage per closed connection: usually none, but an asyncio transport may have a
-# cycle.
-_CONNECTION_OBJECTS = 2
 # A standby proxies and sends heartbeats while another thread replays frames.
 _STANDBY_SWITCH_S = 0.0002
 _LOADING = "it has not loaded the data yet"
@@ -125,7 +121,7 @@ async def serve(
     await server.listen(sockets)
     for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, _on_stop_signal, server.stopped.set, number)
-    gc_tuner = GCTuner(partial(_garbage, server))
+    gc_tuner = GCTuner()
     gc_tuner.start()
     ready = _ready_line(server, (clock.ns() - began_ns) // 1_000_000)
     set_unready("")
@@ -152,11 +148,6 @@ def _ignore_signals(loop: asyncio.AbstractEventLoop) -> None:
     for number in (*_STOP_SIGNALS, signal.SIGHUP):
         loop.remove_signal_handler(number)
         signal.signal(number, signal.SIG_IGN)
-
-
-def _garbage(server: Server) -> int:
-    closed = server.connections_received - len(server.connections())
-    return server.dataset.keyspace.ledger.garbage + closed * _CONNECTION_OBJECTS
 
 
 def _on_sighup(settings: Settings, certificates: Certificates | None) -> None:
@@ -218,7 +209,7 @@ async def _stand_by(store: SharedStore, port: int, relay: Relay) -> None:
     assert task is not None
     for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, _on_stop_signal, task.cancel, number)
-    gc_tuner, interval_s = GCTuner(lambda: store.garbage), sys.getswitchinterval()
+    gc_tuner, interval_s = GCTuner(), sys.getswitchinterval()
     set_unready(lambda: "" if store.is_ready_standby() else _LOADING)
     gc_tuner.start()
     sys.setswitchinterval(_STANDBY_SWITCH_S)

@@ -66,9 +66,6 @@ class Ledger:
         self.notices: list[str] = []  # Lines for the log.
         self.group_log = GroupLog(self.notices, now)
         self.counts: Counter[str] = Counter()  # Counters for INFO.
-        # Estimate of released objects in reference cycles, which only the garbage
-        # collector can free.
-        self.garbage = 0
         self.full: list[Stream] = []  # Streams with a full node that is not sealed yet.
         # To be counted again; see keys/footprint.py. Each change notes its target.
         self.resized: dict[Stream | Group, None] = {}

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from felixresp.engine.due import DeadlineQueue
 from felixresp.engine.evictable import Evictable
+from felixresp.engine.freeing import Freeing
 from felixresp.engine.list_rates import ListRates
 from felixresp.engine.unpacked import Unpacked
 
@@ -36,6 +38,14 @@ class CollectionMaintenance:
         if len(parts) > 1:
             self.trash.append(parts)
 
+    def free_in_steps(self, steps: Iterator[int]) -> None:
+        """Take the first step now, so that small things never pile up in the trash."""
+        self._step(Freeing(steps))
+
+    def _step(self, freeing: Freeing) -> None:
+        if freeing.step():
+            self.trash.append([freeing])
+
     def flush(self, db: int) -> None:
         """Let go of a database's large collections. There may be very many, as every
         hash with a field that expires is one, so they are released from the trash."""
@@ -64,6 +74,8 @@ class CollectionMaintenance:
                 trash.pop()
             if parts is self._flushed:
                 _release(part)
+            elif isinstance(part, Freeing):
+                self._step(part)
             elif isinstance(part, Evictable):
                 part.live = 0
                 self._cache.forget(part)

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 _IDLE_CHECK_MS: Final = 1000
 _GC_CHECK_MS: Final = 250
 _FREEING_NS: Final = 1_000_000
+_FREEING_NS_MAX: Final = 20_000_000
 _FREED_PARTS: Final = 8  # Between two readings of the clock.
 _EVICTION_MS: Final = 60_000  # Interval of the scan for unused groups.
 
@@ -48,6 +49,7 @@ class Timers:
         started_ms = server.usage.started_ms
         self._idle_check_ms = self._gc_check_ms = started_ms
         self._eviction_ms = started_ms + _EVICTION_MS
+        self._freed_ns = 0  # When the last slice of the trash ended, if it left any.
         self._rate_sampler = RateSampler()
         self._scheduler = Scheduler(server)
         self._results = ResultSweeper(server)
@@ -124,15 +126,20 @@ class Timers:
         dataset.log_notices()
 
     def _empty_trash(self) -> None:
-        """Free a slice of the collections that were dropped."""
+        """Free a slice of what was deleted. After a long turn the slice is longer, or
+        busy clients could fill the trash faster than it is emptied."""
         maintenance, clock = (
             self._server.dataset.keyspace.ledger.maintenance,
             self._server.clock,
         )
-        until_ns = clock.ns() + _FREEING_NS if maintenance.trash else 0
-        while maintenance.trash and clock.ns() < until_ns:
-            for _ in range(_FREED_PARTS):
-                maintenance.free_part()
+        if maintenance.trash:
+            now_ns = clock.ns()
+            share_ns = (now_ns - self._freed_ns) // 4 if self._freed_ns else 0
+            until_ns = now_ns + min(max(share_ns, _FREEING_NS), _FREEING_NS_MAX)
+            while maintenance.trash and clock.ns() < until_ns:
+                for _ in range(_FREED_PARTS):
+                    maintenance.free_part()
+        self._freed_ns = clock.ns() if maintenance.trash else 0
 
     def _expire(self, now_ms: int) -> None:
         """Expire claims, waits and idle clients. All input from before ``now_ms`` has

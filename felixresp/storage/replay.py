@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Callable, Iterable
 
 from felixresp.engine.changes import Change
@@ -13,8 +12,6 @@ from felixresp.engine.value import Value
 from felixresp.storage.base import Recovered
 from felixresp.storage.formats.codec import Decoder, Undecodable, UnknownChange
 from felixresp.system.out_of_memory import lacks_memory
-
-_GARBAGE_MAX = 20_000  # Objects in cycles that may wait for a collection.
 
 
 class Damaged(Exception):
@@ -32,7 +29,6 @@ class Replay:
         self._keyspace = keyspace
         self._read = read
         self._decoder: Decoder | None = None  # It has an index of all values.
-        self._collected = keyspace.ledger.garbage
 
     def apply(self, data: bytes) -> None:
         """Apply the changes of one commit. Raises Damaged, UnknownChange."""
@@ -49,15 +45,6 @@ class Replay:
         while ledger.maintenance.trash:
             ledger.maintenance.free_part()
         ledger.cache.shrink(ledger.settings.cache_max_bytes)
-        # A collection visits all data, so with much of it more garbage may wait.
-        garbage = ledger.garbage - self._collected
-        if (
-            garbage > _GARBAGE_MAX
-            and not gc.isenabled()
-            and garbage > sum(map(len, keyspace.databases)) // 4
-        ):
-            self._collected = ledger.garbage
-            gc.collect()
 
     def redo(self, changes: Iterable[Change]) -> None:
         """Apply changes. Raises Damaged."""

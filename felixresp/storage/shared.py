@@ -73,11 +73,6 @@ class SharedStore(ABC):
     def lease_until_s(self) -> float:
         """The end of this primary's lease, on clock.boot_seconds."""
 
-    @property
-    @abstractmethod
-    def garbage(self) -> int:
-        """A standby's total of released objects; see ``GCTuner``."""
-
     @abstractmethod
     def is_ready_standby(self) -> bool:
         """Whether it has loaded the data, or cannot because the store is down."""

@@ -2,14 +2,14 @@
 
 A collection stalls all clients: a full one takes 0.1 s when a group has 200,000 claims.
 Nearly all objects survive, so survivors are frozen and later collections skip them.
-Streams and groups form reference cycles, so once enough of them are deleted, everything
-is unfrozen for one full collection.
+A frozen object is freed only by its reference count, so whatever ends a long-lived
+object must break its reference cycles.
 """
 
 from __future__ import annotations
 
 import gc
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
@@ -18,8 +18,6 @@ from typing import Final
 # them again, so a steady load triggers no collection.
 _THRESHOLDS: Final = (5000, 3, 0)
 _YOUNGEST: Final = 0
-_OLDEST: Final = 2
-_GARBAGE_MAX: Final = 300_000
 _YOUNG_MAX: Final = 10_000
 
 
@@ -44,12 +42,7 @@ def collect_if_overdue() -> None:
 
 
 class GCTuner:
-    """Freezes and unfreezes objects around collections. ``garbage`` returns an
-    estimated total of released objects that may be in cycles; it may be reset."""
-
-    def __init__(self, garbage: Callable[[], int]) -> None:
-        self._garbage = garbage
-        self._collected = garbage()  # The total at the last full collection.
+    """Freezes what survives a collection beyond the youngest generation."""
 
     def start(self) -> None:
         """Freeze the loaded data, and start tuning."""
@@ -62,13 +55,5 @@ class GCTuner:
         gc.unfreeze()
 
     def _on_collection(self, phase: str, info: Mapping[str, int]) -> None:
-        if info["generation"] == _YOUNGEST:
-            return
-        garbage = self._garbage()
-        if self._collected <= garbage < self._collected + _GARBAGE_MAX:
-            if phase == "stop":
-                gc.freeze()  # Resets the counters, so no full collection follows.
-        elif phase == "start":
-            gc.unfreeze()
-            if info["generation"] == _OLDEST:
-                self._collected = garbage
+        if phase == "stop" and info["generation"] != _YOUNGEST:
+            gc.freeze()  # Resets the counters, so no full collection follows.

@@ -22,7 +22,6 @@ class Searches:
     """What each search beyond the youngest would have looked at."""
 
     def __init__(self) -> None:
-        self.garbage = 0
         self.looked_at: list[int] = []
 
     def note(self, phase: str, info: Mapping[str, int]) -> None:
@@ -35,7 +34,7 @@ class Searches:
 def searches() -> Iterator[Searches]:
     thresholds = gc.get_threshold()
     found = Searches()
-    collector = GCTuner(lambda: found.garbage)
+    collector = GCTuner()
     collector.start()
     gc.callbacks.append(found.note)
     yield found
@@ -69,19 +68,12 @@ def test_new_objects_do_not_pile_up_while_old_ones_are_freed(
     assert len(gc.get_objects(0)) < len(kept) // 5
 
 
-@pytest.mark.slow
-def test_what_was_kept_for_long_is_found_once_enough_was_let_go(
-    searches: Searches,
-) -> None:
+@pytest.mark.usefixtures("searches")
+def test_a_cycle_is_found_only_while_it_is_new() -> None:
     ring = Ring()
-    lost = ref(ring)
+    old, new = ref(ring), ref(Ring())
     gc.collect()
     del ring
     gc.collect()
-    assert lost() is not None
 
-    searches.garbage += 1_000_000
-    kept = [[number] for number in range(1_000_000)]
-
-    assert lost() is None
-    assert searches.looked_at[-1] < len(kept) // 5
+    assert (old() is None, new() is None) == (False, True)

@@ -44,6 +44,11 @@ from felixresp.engine.groups.consumers.handouts import (
     HandOut,
     shared_reason,
 )
+from felixresp.engine.groups.stored.clearing import (
+    forget_group,
+    free_consumer,
+    free_group,
+)
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, set_each
 
 if TYPE_CHECKING:
@@ -65,12 +70,9 @@ def apply_group_created(group: Group, change: GroupCreated) -> None:
 def apply_group_destroyed(group: Group, _change: GroupDestroyed) -> None:
     group.stream.touch()
     group.release_from(MIN_ID)
-    group.free_limits()
     group.stream.drop_group(group)
-    group.ledger.connections.forget_group(group)
-    group.ledger.rates.forget(group.number)
-    group.ledger.tasks.forget(group)
-    group.ledger.garbage += group.count_objects()
+    forget_group(group)
+    group.ledger.maintenance.free_in_steps(free_group(group))
 
 
 def apply_delivered(group: Group, change: Delivered) -> HandOut:
@@ -352,8 +354,8 @@ def apply_consumer_deleted(group: Group, change: ConsumerDeleted) -> None:
     del group.consumers[consumer.name]
     group.ledger.connections.forget(consumer)
     group.dirty.delete(consumer)
-    group.ledger.garbage += 2 + 2 * len(consumer.members)  # They refer to each other.
     _make_unowned(group, held)
+    free_consumer(consumer)
 
 
 def _switch_to_redis(group: Group) -> None:

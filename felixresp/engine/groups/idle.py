@@ -25,7 +25,7 @@ _SLACK = 16  # Stale hand-outs tolerated before a timeline is compacted.
 _since = attrgetter("handed_ms")
 
 
-class _Timeline:
+class Timeline:
     """Hand-outs in time order. Those before ``low`` have no entries left.
 
     ``times`` is a parallel list, which avoids a tuple per hand-out. A hand-out whose
@@ -85,8 +85,8 @@ class IdleOrder:
         self._offsets: dict[HandOut, int] = {}  # Where each one's remaining IDs start.
         # Ties keep the order of ``pending``.
         handouts = list(dict.fromkeys(group.pending.values()))
-        self.held = _Timeline(each for each in handouts if each.member is not None)
-        self.released = _Timeline(each for each in handouts if each.member is None)
+        self.held = Timeline(each for each in handouts if each.member is not None)
+        self.released = Timeline(each for each in handouts if each.member is None)
 
     def add(self, handout: HandOut) -> None:
         """Index a new hand-out, or one whose idle time was reset."""
@@ -100,7 +100,7 @@ class IdleOrder:
         """Skip these pending IDs from now on: their entries were deleted."""
         self._gone.update(ids)
 
-    def entries(self, timeline: _Timeline, latest_ms: int = NEVER) -> Iterator[EntryID]:
+    def entries(self, timeline: Timeline, latest_ms: int = NEVER) -> Iterator[EntryID]:
         """Yield the entries idle since ``latest_ms`` or earlier. Expired claims are
         left out, because polls deliver owed entries first anyway."""
         timeline.sort_late()
@@ -118,7 +118,7 @@ class IdleOrder:
                 timeline.low += 1
                 self._offsets.pop(handout, None)
 
-    def _first_offset(self, timeline: _Timeline, at: int) -> int:
+    def _first_offset(self, timeline: Timeline, at: int) -> int:
         """The offset of the first remaining entry of the hand-out at index ``at``."""
         handout = timeline.handouts[at]
         ids = handout.ids
@@ -137,7 +137,7 @@ class IdleOrder:
     def _is_claimable(self, handout: HandOut, id_: EntryID) -> bool:
         return handout.member is None or id_ not in self._group.owed
 
-    def _compact(self, timeline: _Timeline) -> None:
+    def _compact(self, timeline: Timeline) -> None:
         timeline.sort_late()
         left = [
             handout

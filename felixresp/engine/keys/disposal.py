@@ -1,29 +1,75 @@
-"""Release what a deleted stream holds."""
+"""Release what a deleted stream holds, and break its reference cycles.
+
+What clients could notice ends at once. The memory is freed in steps, from the trash.
+"""
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, Final
 
+from felixresp.engine.freeing import STEP_ITEMS, empty_tables
+from felixresp.engine.groups.stored.clearing import forget_group, free_group
+from felixresp.engine.streams.producers import Producers
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.unique import UniqueValues
 
-_OBJECT_BYTES: Final = 100  # On average.
+if TYPE_CHECKING:
+    from felixresp.engine.ledger import Ledger
+
+_STREAM_ITEMS: Final = 10  # An empty stream takes as long to free as this many items.
 
 
 def forget_stream(stream: Stream) -> None:
-    """Release the cached nodes and connection state of a removed stream."""
-    for node in stream.nodes:
-        stream.ledger.cache.forget(node)
-    stream.ledger.cache.forget_views(stream)
+    """Release a removed stream, which a running checkpoint has read."""
+    _detach(stream)
+    stream.ledger.maintenance.free_in_steps(_free_stream(stream))
+
+
+def forget_streams(ledger: Ledger, streams: list[Stream]) -> None:
+    """Release the streams of a flushed database."""
+    for stream in streams:
+        ledger.read_before(stream)
+        _detach(stream)
+    ledger.maintenance.free_in_steps(_free_streams(streams))
+
+
+def _detach(stream: Stream) -> None:
     stream.ledger.rates.forget(stream.number)
-    for part in (stream.schedule, stream.cron):
-        if part is not None:
-            part.detach()
-    stream.schedule = stream.cron = None  # They refer back to the stream.
-    if stream.groups or stream.producers or stream.releases:  # So do these.
-        stream.ledger.garbage += stream.held_bytes() // _OBJECT_BYTES
+    if stream.schedule is not None:
+        stream.schedule.detach()
+    if stream.cron is not None:
+        stream.cron.detach()
+    stream.schedule = stream.cron = None
     for group in stream.groups.values():
-        stream.ledger.connections.forget_group(group)
-        stream.ledger.rates.forget(group.number)
-        stream.ledger.tasks.forget(group)
-        group.free_limits()
-        stream.ledger.garbage += group.count_objects()
+        forget_group(group)
+
+
+def _free_streams(streams: list[Stream]) -> Iterator[int]:
+    while streams:
+        yield from _free_stream(streams.pop())
+
+
+def _free_stream(stream: Stream) -> Iterator[int]:
+    while stream.groups:
+        yield from free_group(stream.groups.popitem()[1])
+    while stream.nodes:
+        yield _free_nodes(stream)
+    stream.ledger.cache.forget_views(stream)
+    stream.drop_views()
+    parts: list[Any] = [stream.producers, stream.unique, stream.changed_nodes]
+    stream.producers = stream.unique = stream.releases = None
+    yield from empty_tables(parts, (Producers, UniqueValues))
+    yield _STREAM_ITEMS
+
+
+def _free_nodes(stream: Stream) -> int:
+    """Drop some of the last nodes, and return how many."""
+    count = min(len(stream.nodes), STEP_ITEMS)
+    for _ in range(count):
+        node = stream.nodes.pop()
+        stream.length -= node.live
+        stream.ledger.cache.forget(node)
+        if node.pins:  # A checkpoint loads it for its reply before deleting its record.
+            stream.dropped_nodes.append(node)
+    return count

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
@@ -24,6 +25,7 @@ from felixresp.engine.collections.types import COLLECTION_TYPES
 from felixresp.engine.errors import BadPayload, NotResident, TooLarge
 from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.groups.dlq.limit import plan_sweep
+from felixresp.engine.groups.stored.clearing import free_group
 from felixresp.engine.groups.stored.restoring import log_unknown_settings
 from felixresp.engine.ids import format_id
 from felixresp.engine.payload.groups import (
@@ -118,8 +120,25 @@ def read_value(
         raise BadPayload
     cls, read = _READERS[tag]
     value = cls(ledger, number, db, key)
-    read(value, reader, now_ms)
+    with _discarded_on_error(value):
+        read(value, reader, now_ms)
     return value
+
+
+@contextmanager
+def _discarded_on_error(value: Value) -> Iterator[None]:
+    """Break the reference cycles of a value whose payload is refused."""
+    try:
+        yield
+    except Exception:
+        if isinstance(value, Stream):
+            while value.groups:
+                steps = free_group(value.groups.popitem()[1])
+                value.ledger.maintenance.free_in_steps(steps)
+            value.schedule = value.cron = value.producers = value.releases = None
+        elif isinstance(value, Collection):
+            value.release()
+        raise
 
 
 def _prepare_string(string: String, bytes_max: int) -> None:
@@ -402,7 +421,8 @@ def restore(
     ledger = keyspace.ledger
     value = read_value(ledger, ledger.next_number, db, key, payload, now_ms)
     if isinstance(value, Stream):
-        check_entries(value)
+        with _discarded_on_error(value):
+            check_entries(value)
     value.expire_ms = expire_ms
     _put(keyspace, value, payload, now_ms, b"restore")
     return value

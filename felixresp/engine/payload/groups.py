@@ -87,10 +87,7 @@ def write_groups(stream: Stream, now_ms: int) -> Iterator[bytes]:
 def read_groups(stream: Stream, reader: Reader, now_ms: int) -> None:
     """Read the groups of a stream whose entries are loaded. Raises BadPayload."""
     while reader:
-        group = _read(stream, reader, now_ms)
-        if group.name in stream.groups or len(stream.groups) == GROUPS_MAX:
-            raise BadPayload
-        stream.groups[group.name] = group
+        _read(stream, reader, now_ms)
     _count_passed(stream)
 
 
@@ -238,12 +235,15 @@ def _ms(time_ms: int) -> int:
     return min(max(time_ms, -1), _MS_MAX)
 
 
-def _read(stream: Stream, reader: Reader, now_ms: int) -> Group:
+def _read(stream: Stream, reader: Reader, now_ms: int) -> None:
     head, cursor, read, paused, learned_ms, *counts, name = reader.read(_GROUP)
     settings, consumers, ahead, pending, letters = counts
     _check_counts(max(read - 1, 0))
     _check_times(learned_ms)
+    if name in stream.groups or len(stream.groups) == GROUPS_MAX:
+        raise BadPayload
     group = Group(stream, stream.number + 1 + len(stream.groups), name)
+    stream.groups[name] = group  # Now, so that a refused stream frees it too.
     entries_read = read - 1 if read else None
     own = [reader.read(_SETTING) for _ in range(settings)]
     members = [_read_consumer(reader, number + 1) for number in range(consumers)]
@@ -267,7 +267,6 @@ def _read(stream: Stream, reader: Reader, now_ms: int) -> Group:
     _check(group, records)
     restore_pending(group, records, stored=False)
     store_all(group)
-    return group
 
 
 def _count_passed(stream: Stream) -> None:

@@ -47,6 +47,8 @@ def _sample(ledger: Ledger, moved: dict[Value, int], now_ms: int) -> Iterator[in
             rates.add(stream.number, stream.entries_added - before)
         yield 1
         for group in list(stream.groups.values()):
+            if not group.exists:  # It was deleted between two slices.
+                continue
             finished = group.activity.sample_finished()
             if finished:
                 rates.add(group.number, finished)

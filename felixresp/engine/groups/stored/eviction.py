@@ -7,10 +7,9 @@ A group is evicted only once all its changes are stored.
 
 from __future__ import annotations
 
-from felixresp.engine.groups.dlq.dead_letters import DeadLetters
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.overview import EvictedCounts
-from felixresp.engine.groups.stored.dirty import DirtyRecords
+from felixresp.engine.groups.stored.clearing import clear_records, free_consumer
 from felixresp.engine.streams.stream import Stream
 
 _IDLE_MS_MIN = 600_000
@@ -55,16 +54,8 @@ def evict(group: Group) -> None:
     group.resident, group.evicted_counts = False, EvictedCounts(group)
     group.drop_lanes()
     for consumer in group.consumers.values():
-        consumer.drop_progress()
-    group.consumers = {}
-    group.pending, group.tallies, group.histories = {}, {}, {}
-    group.dead_letters = DeadLetters()
-    group.skips = {}
-    group.idle_order = group.vanished = group.redeliveries = None
-    group.clear_all_owed()
-    group.deadlines, group.delays = [], []
-    group.dirty = DirtyRecords(set())
-    group.reorder()
+        free_consumer(consumer)
+    clear_records(group)
 
 
 def mark_resident(group: Group) -> None:

@@ -35,7 +35,6 @@ class Follower:
     """Starts at once. After any error it loads again; a takeover reports damage."""
 
     def __init__(self, links: Links, io: IOThread, settings: Settings) -> None:
-        self.garbage = 0
         self._snapshots = Snapshot(links, io), Snapshot(links, io)
         self._settings, self._started = settings, _values(settings)
         self._clock = SystemClock()  # Its wall time is what a takeover starts from.
@@ -77,7 +76,9 @@ class Follower:
             _log_reload(error)
         finally:
             self._close()
-        gc.unfreeze()  # A keyspace has cycles.
+        del following
+        gc.unfreeze()  # A keyspace has cycles, and the load would freeze them again.
+        gc.collect()
         return None
 
     def _run(self) -> None:
@@ -125,7 +126,6 @@ class Follower:
         while ledger.maintenance.trash and not self._stopping.is_set():
             ledger.maintenance.free_part()
         ledger.cache.shrink(self._settings.cache_max_bytes)
-        self.garbage = ledger.garbage
 
     def _pause(self) -> None:
         """Free the keyspace, and wait: loading may take half of the time at most."""

@@ -1,0 +1,49 @@
+"""Free large tables a few items at a time, so that no client waits for all of them."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Iterator
+from typing import Any, Final
+
+STEP_ITEMS: Final = 200  # About a tenth of a millisecond.
+_TABLES: Final = (list, dict, set)
+
+
+class Freeing:
+    """Work for the trash. ``steps`` yields how many items it has freed."""
+
+    def __init__(self, steps: Iterator[int]) -> None:
+        self._steps = steps
+
+    def step(self) -> bool:
+        """Free some items, and tell whether more may be left."""
+        left = STEP_ITEMS
+        for freed in self._steps:
+            left -= freed
+            if left <= 0:
+                return True
+        return False
+
+
+def empty_tables(parts: list[Any], owners: tuple[type, ...]) -> Iterator[int]:
+    """Empty the lists, dicts and sets among ``parts``, those within them, and those
+    that instances of ``owners`` have. Nothing else may use these tables any more.
+    Other objects are only let go of, so they may be shared."""
+    while parts:
+        part = parts.pop()
+        if isinstance(part, owners):
+            parts += gc.get_referents(part)
+        elif isinstance(part, _TABLES) and part:
+            items = _pop_some(part)
+            parts.append(part)
+            if isinstance(items[0], _TABLES):
+                parts += items
+            yield len(items)
+
+
+def _pop_some(table: Any) -> list[Any]:
+    count = min(len(table), STEP_ITEMS)
+    if isinstance(table, dict):
+        return [table.popitem()[1] for _ in range(count)]
+    return [table.pop() for _ in range(count)]
