@@ -72,7 +72,6 @@ _SLACK: Final = 8  # Lists are compacted at twice their live size plus this.
 _REBUILT_MAX: Final = 1000
 _SCATTER: Final = 2_654_435_761  # A prime that spreads consecutive numbers.
 ATTEMPTS_KEPT: Final = 16
-_OBJECTS: Final = 40  # Approximate number of Python objects in an empty group.
 
 
 class Group:
@@ -436,12 +435,6 @@ class Group:
             if self.pending.get(id_) is handout
         )
 
-    def count_objects(self) -> int:
-        """Estimate the group's Python objects, assuming a hand-out per pending
-        entry."""
-        entries = 3 * len(self.pending) + 8 * len(self.histories)
-        return _OBJECTS + entries + 5 * len(self.consumers)
-
     # --- changes
 
     def record(self, change: Change) -> None:
@@ -516,7 +509,7 @@ class Group:
             self.limits.drop_lanes()
 
     def free_limits(self) -> None:
-        """The group is gone, but stays in memory until a full garbage collection."""
+        """Drop the lanes and the rates' windows of a group that is gone."""
         if self.limits is not None:
             self.limits.drop_lanes()
             self.limits.key_rate.windows = Windows()
