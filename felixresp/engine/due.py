@@ -22,12 +22,16 @@ class DeadlineQueue(Generic[T]):
     """A min-heap by time. ``is_live(due_ms, item)`` is false for a stale entry.
 
     ``soonest_ms`` is a cheap lower bound that may come from a stale entry; next_ms() is
-    exact.
+    exact. But after dropping ``stale_max`` entries it gives up and returns 0, and
+    first() finds nothing: the timer then comes back at once.
     """
 
-    __slots__ = ("_is_live", "_items", "_limit", "_rank", "soonest_ms")
+    __slots__ = ("_is_live", "_items", "_limit", "_rank", "_stale_max", "soonest_ms")
 
-    def __init__(self, is_live: Callable[[int, T], bool]) -> None:
+    def __init__(
+        self, is_live: Callable[[int, T], bool], stale_max: int = NEVER
+    ) -> None:
+        self._stale_max = stale_max
         self._is_live = is_live
         self._items: list[tuple[int, int, T]] = []
         self._rank = 0  # Tie-breaker: first in, first out.
@@ -50,7 +54,12 @@ class DeadlineQueue(Generic[T]):
 
     def next_ms(self) -> int | None:
         """Return the earliest deadline, or None if there is none."""
+        left = self._stale_max
         while self._items and not self._is_live(self._items[0][0], self._items[0][2]):
+            if not left:
+                self.soonest_ms = 0
+                return 0
+            left -= 1
             heappop(self._items)
         if not self._items:
             self.soonest_ms = NEVER
@@ -61,7 +70,10 @@ class DeadlineQueue(Generic[T]):
     def first(self, now_ms: int) -> T | None:
         """Return the earliest item if it is due, without removing it."""
         due_ms = self.next_ms()
-        return self._items[0][2] if due_ms is not None and due_ms <= now_ms else None
+        if due_ms is None or due_ms > now_ms:
+            return None
+        item = self._items[0][2]
+        return item if due_ms or self._is_live(self._items[0][0], item) else None
 
     def pop(self, now_ms: int) -> T | None:
         """Remove and return the earliest item if it is due."""

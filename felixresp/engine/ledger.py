@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from felixresp.config import Settings
 from felixresp.engine.due import NEVER, DeadlineQueue
@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from felixresp.engine.streams.releases import Releases
     from felixresp.engine.streams.stream import Stream
     from felixresp.engine.value import Value
+
+_STALE_MAX: Final = 200  # Timers dropped in one step; each may free a deleted group.
 
 
 class Ledger:
@@ -71,10 +73,10 @@ class Ledger:
         self.resized: dict[Stream | Group, None] = {}
         # Deadlines end claims and delays. Sweeps drop idle consumers, expired
         # idempotent IDs, old dead letters and, under retention QUEUE, finished entries.
-        self.deadlines: DeadlineQueue[Group] = DeadlineQueue(_is_armed)
+        self.deadlines: DeadlineQueue[Group] = DeadlineQueue(_is_armed, _STALE_MAX)
         self.sweeps: DeadlineQueue[
             Group | Producers | Releases | DroppedLanes | DlqSweep
-        ] = DeadlineQueue(_is_swept)
+        ] = DeadlineQueue(_is_swept, _STALE_MAX)
         self.due_queues = DueQueues()
         # Claims due after this time do not expire yet: an earlier ack may still be
         # unread in a socket. The server advances it.

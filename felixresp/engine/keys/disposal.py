@@ -32,6 +32,7 @@ def forget_streams(ledger: Ledger, streams: list[Stream]) -> None:
         ledger.read_before(stream)
         _detach(stream)
     ledger.maintenance.free_in_steps(_free_streams(streams))
+    ledger.next_deadline()  # Begins to drop the groups' timers, which hold them.
 
 
 def _detach(stream: Stream) -> None:

@@ -207,6 +207,19 @@ def test_much_is_freed_in_steps(data, shape, deletion):
     assert 0 < empty_trash(data.keyspace) < (full - empty) / 2
 
 
+def test_the_timers_of_many_flushed_groups_go_in_steps():
+    driver = Driver()
+    for number in range(700):
+        driver.run(f"XGROUP CREATE s g{number} 0 MKSTREAM")
+        driver.run(f"XGROUP CREATECONSUMER s g{number} c")
+    driver.script("FLUSHDB")
+    sweeps = driver.keyspace.ledger.sweeps
+
+    assert (len(sweeps), sweeps.soonest_ms) == (500, 0)
+    assert [sweeps.pop(2 * driver.now_ms) for _ in range(3)] == [None] * 3
+    assert len(sweeps) == 0
+
+
 @pytest.mark.parametrize("deletion", DELETIONS)
 @pytest.mark.parametrize("fails", [False, True])
 def test_a_running_checkpoint_still_gets_the_whole_group(data, deletion, fails):
