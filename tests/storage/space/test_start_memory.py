@@ -18,7 +18,6 @@ import pytest
 from felixresp.config import MiB
 from felixresp.engine.collections.deltas import PUT
 from felixresp.engine.collections.hash_value import Hash
-from felixresp.storage import replay
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint import checkpoint
 from felixresp.storage.postgresql.checkpoint import record_reads
@@ -74,7 +73,6 @@ def test_a_start_needs_only_the_memory_of_what_it_keeps(
     kept: int,
 ) -> None:
     monkeypatch.setattr(checkpoint, "_AHEAD", 2)
-    monkeypatch.setattr(replay, "_GARBAGE_MAX", 500)
     count = 1600 if write is entries else 400
     for number in range(count):
         write(harness, b"%d" % number)
