@@ -12,16 +12,16 @@ from __future__ import annotations
 
 import asyncio
 import selectors
-from asyncio import selector_events
 from collections.abc import Callable, Sequence
 from contextvars import Context
 from socket import socket
-from typing import TYPE_CHECKING, Any, Protocol, TypeVarTuple, cast
+from typing import TYPE_CHECKING, Protocol, TypeVarTuple, cast
 
 from felixresp.clock import seconds
 from felixresp.config import Settings
 from felixresp.server.net.epoll import AVAILABLE, Sockets
 from felixresp.server.net.hosts import hosts
+from felixresp.system.base_loop import BaseLoop
 
 if TYPE_CHECKING:
     from felixresp.commands.context import Client
@@ -40,22 +40,7 @@ class Turns(Protocol):
     def run_turns(self, timeout_s: float | None) -> bool: ...
 
 
-class _SocketTransport(selector_events._SelectorSocketTransport):  # type: ignore[name-defined,misc]
-    """asyncio's transport keeps bound methods of itself, also once it is closed. No
-    collection would free that cycle; see system/gc_tuning.py."""
-
-    def _call_connection_lost(self, exc: BaseException | None) -> None:
-        try:
-            super()._call_connection_lost(exc)
-        finally:
-            self._read_ready_cb = self._write_ready = None
-            if exc is not None:
-                # A StreamReader keeps the error, and is in its traceback once the
-                # task that this has woken has run.
-                asyncio.get_running_loop().call_soon(exc.with_traceback, None)
-
-
-class Loop(asyncio.SelectorEventLoop):
+class Loop(BaseLoop):
     """An event loop that interrupts the epoll loop when a callback is scheduled."""
 
     time = staticmethod(seconds)  # Same as the base class's, with one call less.
@@ -63,9 +48,6 @@ class Loop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self.selector = Selector()
         super().__init__(self.selector)
-
-    def _make_socket_transport(self, *args: Any, **options: Any) -> Any:
-        return _SocketTransport(self, *args, **options)
 
     def call_soon(
         self,
