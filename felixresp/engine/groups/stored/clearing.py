@@ -78,6 +78,7 @@ def clear_records(group: Group) -> None:
     group.clear_all_owed()
     group.deadlines, group.delays = [], []
     group.lapsing = None
+    group.sweep_order = None
     group.dirty = DirtyRecords(set())
     group.reorder()
 
