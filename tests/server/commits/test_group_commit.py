@@ -143,6 +143,10 @@ def test_no_other_client_waits_for_the_end_of_a_pipeline(manual, command):
 
 
 def test_a_long_pipeline_is_answered_in_parts(manual):
+    assert commits_during(manual, b"INCR m\r\n" * 2500, lambda: None) == (1, 2)
+
+
+def test_a_slow_command_ends_the_wait_for_its_pipeline(manual):
     def take_long():
         manual.ns += 10**7
 
