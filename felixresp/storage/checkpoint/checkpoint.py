@@ -12,7 +12,7 @@ checkpoint needs no second copy of the data in memory.
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from threading import Event, Thread
 from typing import Any, Protocol
@@ -32,7 +32,7 @@ from felixresp.engine.strings.string_value import String
 from felixresp.engine.unconfirmed_pops import PopsSnapshot
 from felixresp.engine.value import Value
 from felixresp.storage.base import StoreError
-from felixresp.storage.checkpoint.image import Reader, WriteFailed
+from felixresp.storage.checkpoint.image import Pause, Reader, WriteFailed
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.system.out_of_memory import describe_error
 
@@ -57,7 +57,7 @@ class Image(Protocol):
         state: State,
         values: Iterable[ValueSnapshot],
         dropped: Iterable[tuple[int, bool]],
-        pause: Callable[[], None],
+        pause: Pause,
     ) -> bool:
         """Write a checkpoint; ``dropped`` has (number, has parts) pairs.
 
@@ -102,6 +102,7 @@ class Checkpoint:
         # Cleared only after a complete write, as the thread could die in any way.
         self.failure: WriteFailed | None = WriteFailed("the checkpoint was cut short")
         self.garbage_left = False
+        self.is_urgent = False  # The journal grows faster, or space is low.
         self._keyspace = keyspace
         self._image = image
         self._slices: deque[list[ValueSnapshot]] = deque()  # Read, and not written.
@@ -323,6 +324,6 @@ class Checkpoint:
                 while written:
                     del written[-_SLICE:]
 
-    def _pause(self) -> None:
+    def _pause(self) -> bool:
         """Yield the GIL and the disk to the event loop for a moment."""
-        self._hurry.wait(_PAUSE_S)
+        return not (self._hurry.wait(_PAUSE_S) or self.is_urgent)

@@ -234,6 +234,12 @@ class Checkpointer:
         statistics = self._statistics
         if statistics.checkpoint_began_ms < 0:
             statistics.checkpoint_began_ms = now_ms
+        grown_bytes = self._journal.written_bytes - self._snapshot_bytes
+        checkpoint.is_urgent = (
+            grown_bytes > self._floor_bytes
+            or self._journal.low_on_space
+            or bool(self.failing)
+        )
         if not checkpoint.read_slice():
             return 0
         if not checkpoint.started:

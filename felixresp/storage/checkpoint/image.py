@@ -101,6 +101,10 @@ def refuse_unknown_tables(place: str, names: Iterable[str]) -> None:
         raise LaterRelease(place, str(UnknownTag(min(unknown), "table")))
 
 
+# Lets clients run, and tells whether the checkpoint may take its time.
+Pause = Callable[[], bool]
+
+
 class WriteFailed(Exception):
     """The transaction was not committed, or PostgreSQL did not confirm it.
 

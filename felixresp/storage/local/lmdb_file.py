@@ -26,7 +26,13 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.storage.base import Corrupt, NoAnswer, StoreError, Unreadable
 from felixresp.storage.checkpoint import image
-from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed, open_record
+from felixresp.storage.checkpoint.image import (
+    Pause,
+    Reader,
+    Rows,
+    WriteFailed,
+    open_record,
+)
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks, lmdb_space
@@ -38,7 +44,7 @@ from felixresp.storage.local.disk import Disk, is_full
 from felixresp.storage.local.lmdb_copy import Copy, freed_later, remove_copies
 from felixresp.storage.local.lmdb_rollback import is_save_point, roll_back
 from felixresp.storage.local.lmdb_tables import ENGINE, PAYLOADS, SLICES, STATE
-from felixresp.storage.local.lmdb_writer import Pause, RowWriter
+from felixresp.storage.local.lmdb_writer import RowWriter
 from felixresp.system.files import allocate, has_record_lock
 from felixresp.system.out_of_memory import describe_error, lacks_memory
 
@@ -523,12 +529,12 @@ class CheckpointFile:
 
     def fill(self, reader: Reader) -> None:
         """Copy another database's records into this empty one. Raises WriteFailed."""
-        with self._writer(lambda: None) as rows:
+        with self._writer(lambda: False) as rows:
             image.copy(reader, rows)
 
     def clear(self) -> None:
         """Delete all records but the state. Raises WriteFailed."""
-        with self._writer(lambda: None) as rows:
+        with self._writer(lambda: False) as rows:
             rows.clear()
 
     @contextmanager

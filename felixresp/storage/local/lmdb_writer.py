@@ -10,7 +10,6 @@ are deleted only as far as ``garbage_bytes`` allows, and the rest by later check
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 
 import lmdb
@@ -18,6 +17,7 @@ import lmdb
 from felixresp.config import MiB
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint import image
+from felixresp.storage.checkpoint.image import Pause
 from felixresp.storage.formats import records
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.lmdb_rollback import is_save_point, save_point
@@ -26,14 +26,15 @@ from felixresp.storage.local.lmdb_tables import DEFERRED, PAYLOADS, SLICES, STAT
 
 _BATCH = 64  # Records written between pauses.
 _DIRTY_BYTES = 16 * MiB  # Changed pages that LMDB may keep in memory, by estimate.
+# The journal's fsync waits for that of a commit here, so while there is time and space
+# a commit has only so much data.
+_PACED_BYTES = MiB
 _CHANGE_BYTES = 128  # What a put or delete adds to them, besides its data.
 _GARBAGE_MAX = 20_000  # Garbage records deleted per checkpoint.
 _GARBAGE_PAGES_MIN = 4  # Even the tightest checkpoint makes progress.
 _SWEPT_BYTES_MAX = 128 * MiB  # A sweep is one transaction.
 _SLICE_KEY_BYTES = 8
 _DEFERRED_MAX = 240  # Keys in a list of deferred slices: two lists fill a page.
-
-Pause = Callable[[], None]
 
 
 class RowWriter:
@@ -54,6 +55,7 @@ class RowWriter:
         self._pause = pause
         self._page_bytes: int = env.stat()["psize"]
         self._changes = 0
+        self._is_paced = False
         self._garbage_bytes = max(garbage_bytes, _GARBAGE_PAGES_MIN * self._page_bytes)
         self._deferred: list[bytes] = []  # Keys of slices that are not listed yet.
         # From the first commit on: keeps the last complete checkpoint's pages.
@@ -74,14 +76,17 @@ class RowWriter:
         self._txn = txn = self._env.begin(write=True)
         self._cursors = {name: txn.cursor(db) for name, db in self._dbs.items()}
         self._slices = self._cursors[SLICES]
-        self._dirty_bytes = 0
+        self._dirty_bytes, self._committed_bytes = 0, self.put_bytes
         self._places: set[tuple[str, bytes, int]] = set()
         values = txn.stat(self._dbs["values"])
         self._values_per_page: int = values["entries"] // (values["leaf_pages"] or 1)
 
     def _make_room(self, name: str, key: bytes, size_bytes: int) -> None:
-        """Before a change: commit if LMDB holds too many changed pages."""
-        if self._dirty_bytes >= _DIRTY_BYTES and name != "state":
+        """Before a change: commit if the transaction is large enough."""
+        is_due = (
+            self._is_paced and self.put_bytes - self._committed_bytes >= _PACED_BYTES
+        )
+        if (is_due or self._dirty_bytes >= _DIRTY_BYTES) and name != "state":
             if self._before is None:
                 self._before = self._env.begin()
                 record = records.seal(STATE, save_point(self._file, self._page_bytes))
@@ -229,4 +234,4 @@ class RowWriter:
     def _count(self) -> None:
         self._changes += 1
         if self._changes % _BATCH == 0:
-            self._pause()
+            self._is_paced = self._pause()

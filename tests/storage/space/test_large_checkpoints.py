@@ -21,7 +21,7 @@ from felixresp.storage.local import lmdb_writer
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
 from tests.storage.harness import JournalHarness, small
 from tests.storage.local.test_journal import overwrite, reopened
-from tests.support.waiting import until
+from tests.support.waiting import Deadline, until
 
 PAGE = 4096
 Hook = Callable[[Callable[[], object]], None]
@@ -70,6 +70,31 @@ def recovered(copy: JournalHarness, like: JournalHarness) -> dict[str, Any]:
     with closing(copy):
         copy.committed_ms = like.committed_ms
         return copy.describe()
+
+
+@pytest.mark.parametrize("how", ["in time", "behind", "awaited"])
+def test_commits_are_small_while_there_is_time(
+    after_each_commit, monkeypatch, tmp_path, how
+):
+    monkeypatch.setattr(lmdb_writer, "_DIRTY_BYTES", 2**30)
+    monkeypatch.setattr(lmdb_writer, "_PACED_BYTES", 10_000)
+    monkeypatch.setattr(lmdb_writer, "_BATCH", 2)
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=100_000))
+    harness.open()
+    with closing(harness):
+        commits = []
+        after_each_commit(lambda: commits.append(harness.store.statistics.checkpoints))
+        set_strings(harness, b"old")
+        before = harness.store.statistics.checkpoints
+        harness.store.checkpoint(wait=how == "awaited")
+        if how == "behind":
+            set_strings(harness, b"very much more")
+        deadline = Deadline()
+        while harness.store.statistics.checkpoints == before:
+            deadline.check()
+            harness.tick()
+
+        assert commits.count(before) == (3 if how == "in time" else 0)
 
 
 def all_rows(reader: Reader) -> Iterator[tuple[str, bytes, bytes]]:

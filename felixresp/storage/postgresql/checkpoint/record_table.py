@@ -20,7 +20,7 @@ from felixresp.engine.collections.deltas import DeltaSnapshot
 from felixresp.engine.groups.group import Group
 from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.checkpoint import image
-from felixresp.storage.checkpoint.image import Reader, WriteFailed, open_record
+from felixresp.storage.checkpoint.image import Pause, Reader, WriteFailed, open_record
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.postgresql.checkpoint.record_reads import (
@@ -201,7 +201,7 @@ class RecordTable(Records):
         state: State,
         values: Iterable[ValueSnapshot],
         dropped: Iterable[tuple[int, bool]],
-        pause: Callable[[], None],
+        pause: Pause,
     ) -> bool:
         """One checkpoint; ``dropped`` are numbers, and whether of a stream.
 
@@ -238,14 +238,14 @@ class RecordTable(Records):
 
     def fill(self, reader: Reader) -> None:
         """Copy another store's records into this empty one. Raises WriteFailed."""
-        with self._writer(self._epoch(), lambda: None) as writer:
+        with self._writer(self._epoch(), lambda: False) as writer:
             writer.run(_IDLE_TIMEOUT.format(0))  # The source may be slow.
             image.copy(reader, writer)
             writer.run(_FILLED)
 
     def clear(self) -> None:
         """Delete all records but the state. Raises WriteFailed."""
-        with self._writer(self._epoch(), lambda: None) as writer:
+        with self._writer(self._epoch(), lambda: False) as writer:
             for name in image.NAMES:
                 span = [name], [b""], [end_of(b"")]
                 while (
@@ -256,7 +256,7 @@ class RecordTable(Records):
             writer.run(_FILLED)
 
     @contextmanager
-    def _writer(self, epoch: int, pause: Callable[[], None]) -> Iterator[_Writer]:
+    def _writer(self, epoch: int, pause: Pause) -> Iterator[_Writer]:
         """A writer in a transaction that commits at the end. Raises WriteFailed."""
         link, call = Link(self._links, self._write_silence_s), self._io.call
         try:
@@ -293,7 +293,7 @@ class RecordTable(Records):
 class _Writer:
     """Batches the puts and deletes of one transaction, and pauses between batches."""
 
-    def __init__(self, link: Link, io: IOThread, pause: Callable[[], None]) -> None:
+    def __init__(self, link: Link, io: IOThread, pause: Pause) -> None:
         self._link = link
         self._io = io
         self._pause = pause
