@@ -32,8 +32,9 @@ class Value:
         self.db = db
         self.key = key
         # Two fields, as the compiled core would need an object for an optional number.
-        self.expires = False
+        # The flags stand together, or padding would make each key 16 bytes larger.
         self.expires_at_ms = 0
+        self.expires = False
         self.is_result = False  # Whether its database's ResultIndex counts it.
         self.used_ms = 0
         self.epoch = -1  # The ledger's epoch at the last change.

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from felixresp.build_info import COMPILED
 from felixresp.engine.groups.stored.eviction import evict_idle_groups
 from felixresp.engine.keys.footprint import usage_bytes
 from felixresp.protocol.reply import Error
@@ -110,6 +111,25 @@ def test_the_count_is_near_the_memory_and_goes_with_the_data(data, shape):
     for key in list(data.keyspace.keys(0)):
         data.keyspace.drop(data.keyspace.get(0, key))
     assert data.counted() == 0
+
+
+@pytest.mark.slow
+def test_a_tasks_result_is_small(data):
+    body = b'{"status": "SUCCESSFUL", "return_value": null}'
+    requests = (
+        [
+            b"SET",
+            b"{default}:result:%032d" % number,
+            bytes(bytearray(body)),
+            b"EX",
+            b"3600",
+        ]
+        for number in range(5000)
+    )
+
+    size = allocated(lambda: (data.run_all(requests), data.rest())) / 5000
+
+    assert size < (380 if COMPILED else 480)
 
 
 @pytest.mark.parametrize("crash", [False, True])
