@@ -196,6 +196,7 @@ def test_no_shape_of_data_leaves_a_cycle(data, flush):
 )  # fmt: skip
 @pytest.mark.slow
 def test_much_is_freed_in_steps(data, shape, deletion):
+    gc.collect()  # Or the garbage of earlier tests would go meanwhile.
     empty = sys.getallocatedblocks()
     data.fill(shape, 1.5)
     data.rest()

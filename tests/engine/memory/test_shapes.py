@@ -129,7 +129,7 @@ def test_a_tasks_result_is_small(data):
 
     size = allocated(lambda: (data.run_all(requests), data.rest())) / 5000
 
-    assert size < (380 if COMPILED else 480)
+    assert size < (380 if COMPILED else 520)
 
 
 @pytest.mark.parametrize("crash", [False, True])

@@ -18,6 +18,10 @@ class Lookups(dict):
         self.times += 1
         return super().get(id_, default)
 
+    def __getitem__(self, id_):  # Also the get() of compiled code.
+        self.times += 1
+        return super().__getitem__(id_)
+
     def __contains__(self, id_):
         self.times += 1
         return super().__contains__(id_)
@@ -43,7 +47,7 @@ def test_interleaved_entries_are_found_by_a_short_scan():
     group.pending = Lookups(group.pending)
 
     assert page(driver, "b") == ["3-0", "4-0", "9-0"]
-    assert 0 < group.pending.times < 20
+    assert 0 < group.pending.times < 50
 
 
 def test_entries_far_behind_others_are_sorted_once():
@@ -55,7 +59,7 @@ def test_entries_far_behind_others_are_sorted_once():
     group.pending = Lookups(group.pending)
 
     assert page(driver, "b") == ["5-0", "701-0", "1000-0"]
-    assert 0 < group.pending.times < 20
+    assert 0 < group.pending.times < 50
     driver.script("XACK s g 5 " + " ".join(map(str, range(701, 1601))))
     assert group.consumers[b"b"].order is None
 
