@@ -116,6 +116,8 @@ def test_a_deleted_stream_is_freed_with_all_its_parts(data, deletion):
         "XGROUP DELCONSUMER s lanes c", "XGROUP SETID s lanes 0",
         "XGROUP CONFIG SET s lanes key-field '' rate none key-rate none",
         "XGROUP CONFIG SET s g mode redis\nXGROUP DELCONSUMER s g c",
+        "XCLAIM s g d 0 5\nXREADGROUP GROUP g c STREAMS s >\nXGROUP DELCONSUMER s g c\n"
+        "XACK s g 5",
         "XCFGSET s IDMP-MAXSIZE 7", "XCFGSET s RETENTION LIMITS",
         "XCFGSET s UNIQUE-FIELD ''", "XCRON DEL s job", "XTRIM s MAXLEN 0",
     ],

@@ -84,6 +84,8 @@ def credit_holders(group: Group, ids: Iterable[EntryID]) -> None:
     for id_ in filter(known.holders.__contains__, ids):
         known.used_ms = now_ms
         for consumer, rank, order, lost_ms in known.holders[id_]:
+            if group.consumers.get(consumer.name) is not consumer:
+                continue  # It was deleted, and its progress would be a cycle.
             if consumer.seen_ms >= lost_ms:  # Otherwise it may hang.
                 note_position(consumer, rank, order, id_, now_ms)
         if id_ in group.pending:  # The last holder's own ack may be yet to come.

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Final
 
 from felixresp.engine.evictable import Evictable
@@ -36,7 +38,9 @@ class Recovery:
             keyspace.ledger.know_number(found.next_number - 1)
         if not keyspace.ledger.maintenance.following:
             keyspace.ledger.note_loaded()
-        self._replay = Replay(keyspace, self._read)
+        # A cycle would keep the replay's index, and so every value, for ever.
+        this = weakref.proxy(self)
+        self._replay = Replay(keyspace, partial(type(self)._read, this))
         self._seq = self._state.position.seq
 
     @property
