@@ -28,7 +28,7 @@ _BATCH = 64  # Records written between pauses.
 _DIRTY_BYTES = 16 * MiB  # Changed pages that LMDB may keep in memory, by estimate.
 # The journal's fsync waits for that of a commit here, so while there is time and space
 # a commit has only so much data.
-_PACED_BYTES = MiB
+_PACED_BYTES = MiB // 2
 _CHANGE_BYTES = 128  # What a put or delete adds to them, besides its data.
 _GARBAGE_MAX = 20_000  # Garbage records deleted per checkpoint.
 _GARBAGE_PAGES_MIN = 4  # Even the tightest checkpoint makes progress.
