@@ -92,8 +92,8 @@ BUGS = (
     (
         "retention deletes a passed-over entry",
         "groups/references.py",
-        "if not holds(group.stream, id_)}",
-        "if holds}",
+        "if not group.passed_over.holds(group.stream, id_)}",
+        "if group}",
     ),
     (
         "a unique value stays with the ticket",

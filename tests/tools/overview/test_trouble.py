@@ -129,6 +129,7 @@ def test_patterns_are_counted_and_matched_in_small_steps():
         driver.script(f"XNACK s g FATAL IDS 1 {id_} REASON '{reason}'")
 
     for words in ("REASONS s g BYPATTERN", "LIST s g PATTERN x"):
+        driver.script("COPY s t\n RENAME t s")  # Without patterns, as after a restart.
         context, steps = driver.context(), 1
         request = f"XDLQ {words}".encode().split()
         while isinstance(answer := dispatch(context, request), Unfinished):
