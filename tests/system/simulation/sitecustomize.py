@@ -132,7 +132,9 @@ def fcntl_of_macos(file, command, *args):
 
 
 def getrusage(who):
-    user, system, peak_kib, *rest = real.getrusage(who)
+    user, system, _, *rest = real.getrusage(who)  # Linux's peak may be pytest's.
+    with open("//proc/self/status") as status:
+        peak_kib = int(re.search(r"VmHWM:\s+(\d+)", status.read())[1])
     return resource.struct_rusage((user, system, peak_kib * 1024, *rest))
 
 
