@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import sys
-from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from felixresp.server.net.client_info import query_bytes
+from felixresp.server.net.client_info import argument_bytes, idle_bytes, query_bytes
 
 if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
@@ -46,7 +44,7 @@ class ClientBuffers:
         if len(clients) > _FEW_CLIENTS:
             self._valid_until_ms = now_ms + _SAMPLE_MS
         self.input_max = self.output_max = 0
-        self.total_bytes = len(clients) * _idle_bytes(clients[0]) if clients else 0
+        self.total_bytes = len(clients) * idle_bytes(clients[0]) if clients else 0
         for client in clients:
             self._add(client)
 
@@ -55,13 +53,4 @@ class ClientBuffers:
         output_bytes = client.output.size_bytes()
         self.input_max = max(self.input_max, input_bytes)
         self.output_max = max(self.output_max, output_bytes)
-        self.total_bytes += input_bytes + output_bytes + client.queued_bytes
-        waiter = client.waiter
-        for argument in client.parser.arguments if waiter is None else waiter.request:
-            self.total_bytes += len(argument)
-
-
-def _idle_bytes(client: Connection) -> int:
-    """What any connection takes with empty buffers."""
-    parts = client, client.context, client.output, client.transport, client.parser
-    return sum(map(sys.getsizeof, parts)) + sys.getsizeof([]) + sys.getsizeof(deque())
+        self.total_bytes += input_bytes + output_bytes + argument_bytes(client)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
@@ -25,22 +26,26 @@ def query_bytes(connection: Connection, *, running: bool) -> int:
 
 def memory_bytes(connection: Connection, request: Sequence[bytes] = ()) -> int:
     """Memory used by the connection, including the running ``request``."""
-    parts = (
-        connection,
-        connection.context,
-        connection.output,
-        connection.transport,
-        connection.parser,
-        connection.requests,
-        connection.backlog,
-    )
     return (
-        sum(map(sys.getsizeof, parts))
+        idle_bytes(connection)
         + query_bytes(connection, running=bool(request))
-        + sum(map(len, _current_arguments(connection, request)))
-        + connection.queued_bytes
+        + argument_bytes(connection, request)
         + connection.output.size_bytes()
     )
+
+
+def idle_bytes(client: Connection) -> int:
+    """What any connection takes with empty buffers."""
+    parts = client, client.context, client.output, client.transport, client.parser
+    return sum(map(sys.getsizeof, parts)) + sys.getsizeof([]) + sys.getsizeof(deque())
+
+
+def argument_bytes(connection: Connection, request: Sequence[bytes] = ()) -> int:
+    """Of the current request, and of those that a transaction has queued."""
+    size = connection.queued_bytes
+    for argument in _current_arguments(connection, request):
+        size += len(argument)
+    return size
 
 
 def _current_arguments(

@@ -26,10 +26,10 @@ from felixresp.storage.local.lmdb_tables import DEFERRED, PAYLOADS, SLICES, STAT
 
 _BATCH = 64  # Records written between pauses.
 _DIRTY_BYTES = 16 * MiB  # Changed pages that LMDB may keep in memory, by estimate.
+_CHANGE_BYTES = 128  # What a put or delete adds to them, besides its data.
 # The journal's fsync waits for that of a commit here, so while there is time and space
 # a commit has only so much data.
 _PACED_BYTES = MiB // 2
-_CHANGE_BYTES = 128  # What a put or delete adds to them, besides its data.
 _GARBAGE_MAX = 20_000  # Garbage records deleted per checkpoint.
 _GARBAGE_PAGES_MIN = 4  # Even the tightest checkpoint makes progress.
 _SWEPT_BYTES_MAX = 128 * MiB  # A sweep is one transaction.
