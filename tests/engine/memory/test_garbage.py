@@ -164,14 +164,21 @@ def test_a_restore_leaves_no_cycle_wherever_it_fails(data, is_hash):
 
 
 @pytest.mark.parametrize(
-    "script",
-    ["return 1", "redis.call('nope')", "pcall(cjson.decode, '{')", "('x'):rep(2^30)"],
+    ("script", "fails"),
+    [
+        ("return 1", False),
+        ("redis.call('nope')", True),
+        ("pcall(cjson.decode, '{')", False),
+        ("('x'):rep(2^26)", True),
+    ],
 )
-def test_a_discarded_interpreter_leaves_no_cycle(script):
+def test_a_discarded_interpreter_leaves_no_cycle(script, fails):
     driver = Driver()
+    driver.script("CONFIG SET script-max-memory 1mb")
     driver.script("EVAL 'return 0' 0\nSCRIPT FLUSH")  # Imports leave cycles.
     with no_cycles():
-        driver.run([b"EVAL", script.encode(), b"0"])
+        reply = driver.run([b"EVAL", script.encode(), b"0"])
+        assert isinstance(reply, Error) == fails
         driver.script("SCRIPT FLUSH\nPING")
 
 
