@@ -4,14 +4,27 @@ from __future__ import annotations
 
 import asyncio
 from asyncio import selector_events
+from collections.abc import Awaitable
 from contextlib import suppress
-from typing import Any
+from socket import socket
+from typing import Any, TypeVar
+
+_T = TypeVar("_T")
 
 
 def _drop_tracebacks(error: BaseException | None) -> None:
     while error is not None:
         error.__traceback__ = None
         error = error.__context__
+
+
+async def _without_cycle(operation: Awaitable[_T]) -> _T:
+    """The future of a failed socket operation is in the traceback of its own error."""
+    try:
+        return await operation
+    except OSError as error:
+        _drop_tracebacks(error)
+        raise
 
 
 class SuppressStored(suppress):
@@ -44,3 +57,9 @@ class _SocketTransport(selector_events._SelectorSocketTransport):  # type: ignor
 class BaseLoop(asyncio.SelectorEventLoop):
     def _make_socket_transport(self, *args: Any, **options: Any) -> Any:
         return _SocketTransport(self, *args, **options)
+
+    async def sock_recv(self, sock: socket, n: int) -> bytes:
+        return await _without_cycle(super().sock_recv(sock, n))
+
+    async def sock_sendall(self, sock: socket, data: Any) -> None:
+        await _without_cycle(super().sock_sendall(sock, data))

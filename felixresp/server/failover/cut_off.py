@@ -19,6 +19,7 @@ from felixresp.server.failover.peer_checks import Address, PeerChecks, report_fa
 from felixresp.server.failover.relay import Relay
 from felixresp.server.tls.certificates import Certificates
 from felixresp.storage.shared import SharedStore
+from felixresp.system.base_loop import BaseLoop
 
 # A variable: after a restart in place, PostgreSQL may not be there to name the peers.
 _PEERS: Final = "FELIXRESP_PEERS"
@@ -44,8 +45,11 @@ class CutOffWatch:
 
     def start(self) -> None:
         """It runs until the process ends."""
-        watch = self._keep_checking()
-        Thread(target=asyncio.run, args=[watch], name="peers", daemon=True).start()
+        Thread(target=self._run, name="peers", daemon=True).start()
+
+    def _run(self) -> None:
+        with asyncio.Runner(loop_factory=BaseLoop) as runner:
+            runner.run(self._keep_checking())
 
     async def _keep_checking(self) -> None:
         fault = ""

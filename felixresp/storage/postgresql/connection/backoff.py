@@ -17,9 +17,9 @@ class Backoff:
         self._since_s = self._tried_s = self._pause_s = 0.0
 
     def begin_attempt(self) -> None:
-        error, now_s = self._error, boot_seconds()
-        if error is not None and now_s < self._tried_s + self._pause_s:
-            raise error.with_traceback(None)
+        now_s = boot_seconds()
+        if self._error is not None and now_s < self._tried_s + self._pause_s:
+            raise self._error.with_traceback(None)  # A local would make a cycle.
         self._tried_s = now_s
 
     def note_failure(self, error: Exception, pause_max_s: float) -> None:
@@ -27,7 +27,7 @@ class Backoff:
         if self._error is None:
             self._since_s = now_s
         self._pause_s = min((now_s - self._since_s) * _SHARE, pause_max_s)
-        self._error = error
+        self._error = error.with_traceback(None)  # asyncpg's frames refer back to it.
 
     def reset(self) -> None:
         self._error = None

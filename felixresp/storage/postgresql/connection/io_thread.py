@@ -30,6 +30,8 @@ class IOThread:
         except TimeoutError:
             future.cancel()
             raise
+        finally:
+            del future  # It holds the error, whose traceback holds this frame.
 
     def start(self, work: Coroutine[Any, Any, _T]) -> asyncio.Future[_T]:
         """Run the coroutine; the future belongs to the caller's event loop."""
