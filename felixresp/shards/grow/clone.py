@@ -20,8 +20,8 @@ from felixresp.storage.postgresql.shards.shard_table import make_shard_tables
 _ROWS: Final = 2000  # A batch ends at this many rows, or after this many bytes.
 _BYTES: Final = 2 * MiB
 
-_HAS_TABLES: Final = "select where to_regclass('cluster') is not null"
-_IS_LEFTOVER: Final = "select from cluster, partition where secret = $1 and epoch = 0"
+_HAS_TABLES: Final = "select 1 where to_regclass('cluster') is not null"
+_IS_LEFTOVER: Final = "select 1 from cluster, partition where secret = $1 and epoch = 0"
 _DROP: Final = "drop table cluster, partition, node, frame, record, setting"
 _RECORDS: Final = f"""
 select part, key, value from (

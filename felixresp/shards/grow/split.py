@@ -234,7 +234,7 @@ class Split:
 async def _lock(link: Link, lock: str) -> None:
     """Hold the lock for the rest of the session."""
     deadline_s = seconds() + _LOCK_S
-    while not await link.fetch(f"select where pg_try_advisory_lock({lock})"):
+    while not await link.fetch(f"select 1 where pg_try_advisory_lock({lock})"):
         if seconds() > deadline_s:
             msg = f"another felixresp shards grow is at work in {link.address.shown}"
             raise StoreError(msg)

@@ -40,7 +40,7 @@ _PAD_RECORDS: Final = """
 insert into record values (-1, 'padding', '', repeat('0', 10000)::bytea)
 on conflict do nothing
 """
-_EXISTS: Final = "select from frame where partition = -1 and seq = -1"
+_EXISTS: Final = "select 1 from frame where partition = -1 and seq = -1"
 _RELEASE: Final = "delete from frame where partition = -1"
 _FRAMES: Final = "vacuum (index_cleanup {}, truncate false) frame"
 _RECORDS: Final = "vacuum (index_cleanup {}, skip_locked) record"

@@ -48,7 +48,7 @@ class MarkerRow:
         self._io = IOThread()
         self._link = Link(Links(address), _SILENCE_S)
         try:
-            if not self._fetch(f"select where pg_try_advisory_lock({GROWING})"):
+            if not self._fetch(f"select 1 where pg_try_advisory_lock({GROWING})"):
                 msg = f"another restore, move or grow is at work in {address.shown}"
                 raise StoreError(msg)
         except BaseException:
@@ -62,7 +62,7 @@ class MarkerRow:
     def write(self, commits: Mapping[int, int]) -> None:
         self._fetch(_WRITE, json.dumps(list(commits.items())).encode())
         # A report may say that a shard has no foreign keys, and new data may have some.
-        if self._fetch("select where to_regclass('felixresp.report') is not null"):
+        if self._fetch("select 1 where to_regclass('felixresp.report') is not null"):
             self._fetch("delete from felixresp.report")
 
     def remove(self) -> None:

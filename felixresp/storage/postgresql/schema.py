@@ -60,13 +60,13 @@ select format, secret,
 from cluster
 """
 _LACKS_REPLICA_IDENTITY = """
-select from pg_class
+select 1 from pg_class
 where oid = to_regclass('cluster') and relreplident = 'd'
     and to_regclass('cluster_pkey') is null and exists(
         select from pg_publication_tables join pg_publication using (pubname)
         where pubupdate and schemaname = current_schema() and tablename = 'cluster')
 """
-_IS_OUTDATED = f"select from cluster where format < {FORMAT}"
+_IS_OUTDATED = f"select 1 from cluster where format < {FORMAT}"
 _RAISE_FORMAT = f"update cluster set format = {FORMAT} where format < {FORMAT}"
 # A running standby of format 1 never reads the format again. Its takeover needs this
 # column, and so fails from now on. An autovacuum yields within the timeout.

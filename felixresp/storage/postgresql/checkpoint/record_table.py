@@ -80,7 +80,7 @@ delete from record where ctid = any(array(
 """
 # This lock lets commits pass, and makes a takeover wait for the checkpoint's end.
 _OWNED: Final = """
-select from partition where id = 0 and epoch = $1 and node = $2
+select 1 from partition where id = 0 and epoch = $1 and node = $2
 for key share
 """
 _IDLE_TIMEOUT: Final = "set local idle_in_transaction_session_timeout = '{}s'"

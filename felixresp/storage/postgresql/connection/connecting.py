@@ -256,7 +256,7 @@ class Address:
     async def is_durable(self, link: Link) -> bool:
         """For after a commit that may have waited: emptying synchronous_standby_names
         ends the wait for the standby without a warning."""
-        return bool(await link.fetch(f"select where {self.durable_sql}"))
+        return bool(await link.fetch(f"select 1 where {self.durable_sql}"))
 
     async def check(self, link: Link) -> int:
         """How many copies an acknowledged write has. Raises Unsuitable."""

@@ -59,7 +59,7 @@ select host, port, extract(epoch from now() - seen)::float from {}.node
 where port > 0 and seen > now() - interval '3 s'
 """
 _UNHEARD: Final = """
-select from machine where seen > now() - interval '3 s' and seen = any($1)
+select 1 from machine where seen > now() - interval '3 s' and seen = any($1)
 """
 
 

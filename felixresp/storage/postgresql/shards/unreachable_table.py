@@ -17,7 +17,7 @@ from unnest('{select,insert,update,delete}'::text[]) as privilege
 """
 # Not during a restore, which creates the primary keys last.
 _MAY_CREATE: Final = """
-select where to_regclass('unreachable') is null
+select 1 where to_regclass('unreachable') is null
     and to_regclass('report_pkey') is not null
     and has_schema_privilege(current_schema(), 'create')
 """
