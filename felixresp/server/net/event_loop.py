@@ -12,16 +12,16 @@ from __future__ import annotations
 
 import asyncio
 import selectors
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context
 from socket import socket
-from typing import TYPE_CHECKING, Protocol, TypeVarTuple, cast
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, TypeVarTuple, cast
 
 from felixresp.clock import seconds
 from felixresp.config import Settings
 from felixresp.server.net.epoll import AVAILABLE, Sockets
 from felixresp.server.net.hosts import hosts
-from felixresp.system.base_loop import BaseLoop
+from felixresp.system.base_loop import BaseLoop, drop_tracebacks
 
 if TYPE_CHECKING:
     from felixresp.commands.context import Client
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 
 _Args = TypeVarTuple("_Args")
+_T = TypeVar("_T")
 
 
 class Turns(Protocol):
@@ -38,6 +39,15 @@ class Turns(Protocol):
     wakeup_requested: bool
 
     def run_turns(self, timeout_s: float | None) -> bool: ...
+
+
+async def _without_cycle(operation: Awaitable[_T]) -> _T:
+    """The future of a failed socket operation is in the traceback of its own error."""
+    try:
+        return await operation
+    except OSError as error:
+        drop_tracebacks(error)
+        raise
 
 
 class Loop(BaseLoop):
@@ -67,6 +77,12 @@ class Loop(BaseLoop):
     ) -> asyncio.TimerHandle:
         self.selector.request_wakeup()
         return super().call_at(when, callback, *args, context=context)
+
+    async def sock_recv(self, sock: socket, n: int) -> bytes:
+        return await _without_cycle(super().sock_recv(sock, n))
+
+    async def sock_sendall(self, sock: socket, data: Any) -> None:
+        await _without_cycle(super().sock_sendall(sock, data))
 
 
 class Selector(selectors.DefaultSelector):
