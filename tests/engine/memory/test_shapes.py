@@ -13,6 +13,8 @@ import pytest
 import redis
 
 from felixresp.build_info import COMPILED
+from felixresp.engine.groups.consumers import interning
+from felixresp.engine.groups.dlq.reasons import masked
 from felixresp.engine.groups.stored.eviction import evict_idle_groups
 from felixresp.engine.keys.footprint import usage_bytes
 from felixresp.protocol.reply import Error
@@ -88,10 +90,15 @@ def data(tmp_path):
 
 def allocated(work) -> int:
     """The memory that remains of the work, rounded as the allocator does."""
+    # What the work reuses of earlier tests would not be traced: interned texts, and
+    # Python's free lists, which only a full collection empties.
+    interning._texts.clear()
+    gc.collect()
     tracemalloc.start()
     try:
         work()
-        gc.collect(1)
+        masked.cache_clear()  # It has a fixed limit, and may have been filled earlier.
+        gc.collect()
         return sum(-(-t.size // 16) * 16 for t in tracemalloc.take_snapshot().traces)
     finally:
         tracemalloc.stop()
