@@ -32,7 +32,7 @@ def add_store_allow(parser: ArgumentParser) -> None:
         metavar="NAMES",
         help="accept a PostgreSQL server on which these durability settings are off,"
         " or a proxy; separated by spaces, e.g. 'synchronous_standby_names proxy';"
-        " see docs/reference/operations/failover.md",
+        " see docs/operate/high-availability.md#managed-postgresql",
     )
 
 

@@ -5,21 +5,14 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from itertools import chain
 
-from felixresp.cli.admin.dead_search import (
-    ALL,
-    Search,
-    add_filters,
-    read_filters,
-    search,
-    server_time,
-)
+from felixresp.cli.admin.dead_filters import add_filters, read_filter, server_time
 from felixresp.cli.admin.dead_tables import letter_lines, reason_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.admin.queue_argument import named_queue
+from felixresp.cli.admin.queue_argument import named_queue, require_group
 from felixresp.cli.failures import warn
+from felixresp.cli.jobs.listing import job_json
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
@@ -28,12 +21,15 @@ from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted, number
 from felixresp.tools.display.hints import hint
+from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
 from felixresp.tools.queries.overview import Overview, read_overview
-from felixresp.tools.queries.queues import ask_queues
+from felixresp.tools.queries.queues import ask_each, ask_queues
 from felixresp.tools.queries.queues.groups import as_description, describe_each
-from felixresp.tools.queries.queues.letters import reads_entries
+from felixresp.tools.queries.queues.letters import ALL, newest_letters
+from felixresp.tools.queries.queues.lookup import QueueGroup
+from felixresp.tools.queries.queues.reasons import count_letters
 from felixresp.tools.queries.reports.databases import other_databases
 
 _DESCRIPTION = "List a group's dead letters, newest first, with their failure reasons."
@@ -85,7 +81,7 @@ def _list(server: Client, args: Namespace) -> int:
 def _lines(server: Client, args: Namespace) -> Iterable[str]:
     terminal = Terminal()
     if args.key is None:
-        if read_filters(server, args):
+        if read_filter(server, args):
             warn("the filters are ignored: name a queue to apply them")
         options = "STATE", "dead", "SORT", "dead-letters", "COUNT", _GROUPS_MAX
         if args.json:  # Its released lines are those of streams.
@@ -95,27 +91,24 @@ def _lines(server: Client, args: Namespace) -> Iterable[str]:
         others = [one for one in server.run(other_databases()) if one.dead_letters]
         return chain(lines, database_lines(others, "dead list"))
     queue = named_queue(server, args, or_own_stream=True)
-    selection, count = search(server, queue, args), ALL if args.all else args.count
+    require_group(queue, "that could have dead letters")
+    filter_ = read_filter(server, args)
+    count = ALL if args.all else args.count
     if args.json:
-        letters = chain.from_iterable(selection.letters(count))
-        return (_letter_json(selection, letter) for letter in letters)
-    return chain(_letters(terminal, selection, count), _in_reasons(selection))
+        letters = chain.from_iterable(newest_letters(server, queue, filter_, count))
+        return (job_json(letter, filter_) for letter in letters)
+    lines = _letters(terminal, server, queue, filter_, count)
+    return chain(lines, _in_reasons(server, queue, filter_))
 
 
-def _letter_json(selection: Search, letter: Letter) -> str:
-    if matches := selection.matches(letter):
-        return json_line(letter, found_in=matches[0].place)
-    return json_line(letter)
-
-
-def _in_reasons(selection: Search) -> Iterator[str]:
+def _in_reasons(server: Client, queue: QueueGroup, filter_: Filter) -> Iterator[str]:
     """Point to the reasons that have the text of --text, which searches only fields."""
-    text = selection.text("TEXT")
-    if not text or selection.text("REASONCONTAINS"):
+    text = filter_.text
+    if not text or filter_.reason_contains:
         return
     with suppress(ReplyError):
-        if any(replace(selection, filters={"REASONCONTAINS": text}).letters(1)):
-            names = selection.key, selection.group
+        if any(newest_letters(server, queue, Filter(reason_contains=text), 1)):
+            names = queue.key, queue.group
             command = hint("dead list", *names, reason_contains=text)
             yield f"Some have this text in their reason: {command}"
 
@@ -157,66 +150,77 @@ def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterato
     yield from terminal.table(columns, rows)
 
 
-def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]:
+def _letters(
+    terminal: Terminal, server: Client, queue: QueueGroup, filter_: Filter, count: int
+) -> Iterator[str]:
     """List the reasons, then the dead letters. A search of the entries omits the
     reasons, which would scan every entry a second time."""
-    target = f"{printable(selection.key)} {printable(selection.group)}"
-    now = server_time(selection.server)
+    target = f"{printable(queue.key)} {printable(queue.group)}"
+    now = server_time(server)
     reasons: Sequence[Reason] = ()
-    if reads_entries(selection.options):
-        what = "text" if "TEXT" in selection.filters else "task"
+    if filter_.reads_entries:
+        what = "task" if filter_.text is None else "text"
         yield terminal.paint(f"Dead letters of {target} with this {what}", BOLD)
     else:
-        reasons = selection.reasons()
-        yield terminal.paint(f"{_total(selection, reasons)} of {target}", BOLD)
+        reasons = server.run(
+            count_letters(queue.group_keys, queue.group, *filter_.options())
+        )
+        total = _total(server, queue, filter_, reasons)
+        yield terminal.paint(f"{total} of {target}", BOLD)
         if not reasons:
-            yield from _retrying(selection)
+            yield from _retrying(server, queue)
             return
         yield ""
         yield from reason_lines(terminal, reasons, now)
     listed = 0
-    for letters in _batches(terminal, selection, count):
+    pages = newest_letters(
+        server, queue, filter_, count, on_progress=terminal.show_scanned
+    )
+    for letters in _batches(terminal, pages):
         listed += len(letters)
         yield ""
-        yield from letter_lines(terminal, selection, letters, now)
+        yield from letter_lines(terminal, queue.key, filter_, letters, now)
     if not listed and not reasons:
         yield "None found."
     elif listed == count and not reasons:  # No heading has the total.
         yield f"These are the newest {number(count)}; --all lists every match."
-    if reasons and reasons[0].pattern_id and not selection.filters:
-        names, first = (selection.key, selection.group), reasons[0]
+    if reasons and reasons[0].pattern_id and not filter_:
+        names, first = (queue.key, queue.group), reasons[0]
         yield ""
-        show = hint("dead show", first.stream, selection.group, first.id)
+        show = hint("dead show", first.stream, queue.group, first.id)
         yield f"Show one in full: {show}"
         redrive = hint("dead redrive", *names, pattern=first.pattern_id)
         yield f"Retry a pattern: {redrive}"
 
 
-def _retrying(selection: Search) -> Iterator[str]:
+def _retrying(server: Client, queue: QueueGroup) -> Iterator[str]:
     """Having no dead letters does not mean that nothing fails."""
     with suppress(ReplyError):
-        each = selection.server.run(describe_each(selection.keys, selection.group))
+        each = server.run(describe_each(queue.group_keys, queue.group))
         if count := as_description(each).delayed:
-            names = selection.key, selection.group
+            names = queue.key, queue.group
             jobs = counted(count, "job is", "jobs are")
             yield f"{jobs} retrying: {hint('jobs list', *names, state='retrying')}"
 
 
-def _total(selection: Search, reasons: Sequence[Reason]) -> str:
+def _total(
+    server: Client, queue: QueueGroup, filter_: Filter, reasons: Sequence[Reason]
+) -> str:
     total = counted(sum(one.count for one in reasons), "dead letter")
     if len(reasons) < REASONS_MAX:
         return total
-    if selection.filters:
+    if filter_:
         return f"At least {total}"
-    return counted(sum(selection.ask("LEN").values()), "dead letter")
+    lengths = ask_each(queue.group_keys, lambda key: ("XDLQ", "LEN", key, queue.group))
+    return counted(sum(server.run(lengths).values()), "dead letter")
 
 
 def _batches(
-    terminal: Terminal, selection: Search, count: int
+    terminal: Terminal, pages: Iterable[Sequence[Letter]]
 ) -> Iterator[Sequence[Letter]]:
     """Collect a table's worth of rows at a time: a reply may hold few, or none."""
     found: list[Letter] = []
-    for page in selection.letters(count, terminal.show_scanned):
+    for page in pages:
         found += page
         if len(found) >= _TABLE_ROWS:
             terminal.show_progress("")

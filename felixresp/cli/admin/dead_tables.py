@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from felixresp.cli.admin.dead_search import Search
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.tools.display.escaping import (
@@ -15,7 +14,9 @@ from felixresp.tools.display.escaping import (
 )
 from felixresp.tools.display.explanations import pattern_line
 from felixresp.tools.display.formatting import age, number
+from felixresp.tools.display.matches import matches
 from felixresp.tools.display.task_calls import task_call
+from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
 
 _REASONS_SHOWN = 10
@@ -55,11 +56,11 @@ def reason_lines(
 
 
 def letter_lines(
-    terminal: Terminal, search: Search, letters: Sequence[Letter], now: int
+    terminal: Terminal, key: bytes, filter_: Filter, letters: Sequence[Letter], now: int
 ) -> Iterator[str]:
     """Yield a table, with the partitions and the matches of a text if there are any."""
-    first = 0 if any(one.stream != search.key for one in letters) else 1
-    found = ["; ".join(map(str, search.matches(one))) for one in letters]
+    first = 0 if any(one.stream != key for one in letters) else 1
+    found = ["; ".join(map(str, matches(filter_, one))) for one in letters]
     end = None if any(found) else -1
     calls = [task_call(one.fields or ()) for one in letters]
     columns = (

@@ -6,7 +6,7 @@ import os
 from argparse import Namespace, _ActionsContainer
 
 from felixresp.client.errors import FatalError
-from felixresp.tools.queries.jobs import Filter
+from felixresp.tools.queries.bulk.filter import Filter
 
 _INSTEAD = {
     "task": "use --no-task for the jobs that have none",
@@ -38,11 +38,11 @@ def add_filters(
 def read_filter(args: Namespace) -> Filter:
     task = "" if args.no_task else args.task
     pattern = "" if args.no_reason else args.pattern
-    return Filter(
-        os.fsencode(args.text or ""),
-        None if task is None else os.fsencode(task),
-        None if pattern is None else os.fsencode(pattern),
-    )
+    return Filter(encoded(args.text or None), encoded(task), encoded(pattern))
+
+
+def encoded(value: str | None) -> bytes | None:
+    return None if value is None else os.fsencode(value)
 
 
 def refuse_empty_filters(args: Namespace, *others: str) -> None:

@@ -22,10 +22,12 @@ from felixresp.tools.display.escaping import printable, reason_line, value_lines
 from felixresp.tools.display.formatting import counted
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content, progress
-from felixresp.tools.display.matches import match_of
+from felixresp.tools.display.matches import matches
+from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.bulk.listing import QueueScan
 from felixresp.tools.queries.connection import Client
-from felixresp.tools.queries.jobs import EVERYWHERE, STATES, Filter, Job
+from felixresp.tools.queries.details import Letter
+from felixresp.tools.queries.jobs import EVERYWHERE, STATES, Job
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.steps import read_steps
 
@@ -90,13 +92,13 @@ def _list(server: Client, args: Namespace) -> int:
     more = _MORE_MATCH if filter_ else _MORE
     if args.json:
         for job in jobs:
-            print(_job_json(job, filter_.text))
+            print(job_json(job, filter_))
         if has_more and sys.stderr.isatty():
             print(more, file=sys.stderr)
     elif not jobs:
         print(f"No jobs of {queue_name(queue)} match.")
     else:
-        print(*job_table(Terminal(), jobs, queue.now, filter_.text), sep="\n")
+        print(*job_table(Terminal(), jobs, queue.now, filter_), sep="\n")
         if has_more:
             print(more)
     if not (args.json or args.state or filter_):
@@ -146,16 +148,17 @@ def _scan(
     return scan.jobs
 
 
-def _job_json(job: Job, text: bytes) -> str:
-    if not text:
-        return json_line(job)
-    return json_line(job, found_in=match_of(text, job.fields, job.reason).place)
+def job_json(job: Job | Letter, filter_: Filter) -> str:
+    if found := matches(filter_, job):
+        return json_line(job, found_in=found[0].place)
+    return json_line(job)
 
 
 def job_table(
-    terminal: Terminal, jobs: Sequence[Job], now: int, text: bytes = b""
+    terminal: Terminal, jobs: Sequence[Job], now: int, filter_: Filter | None = None
 ) -> Iterator[str]:
-    """Draw the jobs, and where each has the ``text`` that they were searched for."""
+    """Draw the jobs, and where each has the texts that they were searched for."""
+    found = ["; ".join(map(str, matches(filter_ or Filter(), job))) for job in jobs]
     columns = [
         Column("Entry"),
         Column("State", is_name=True),
@@ -173,13 +176,13 @@ def job_table(
     if any(job.reason for job in jobs):
         has_waits = any(job.state == "suspended" for job in jobs)
         title = "Reason" if has_waits else "Last failure"
-        columns.append(Column(title, is_name=True, drop_order=1 if text else 0))
+        columns.append(Column(title, is_name=True, drop_order=1 if any(found) else 0))
         for row, job in zip(rows, jobs, strict=True):
             row.append(reason_line(job.reason))
-    if text:
+    if any(found):
         columns.append(Column("Found in", is_name=True))
-        for row, job in zip(rows, jobs, strict=True):
-            row.append(str(match_of(text, job.fields, job.reason)))
+        for row, where in zip(rows, found, strict=True):
+            row.append(where)
     return terminal.table(columns, rows)
 
 

@@ -65,9 +65,3 @@ class OrphanNotes:
             if line not in self._printed:
                 print(line, file=self._file)
         self._printed = lines
-
-
-def redrive_counts(orphans: Orphans, restart: Restart | None) -> dict[str, int]:
-    """Return the members that the JSON has only where they are not 0."""
-    counts = {"orphans": orphans.count, "busy": restart.busy if restart else 0}
-    return {name: count for name, count in counts.items() if count}

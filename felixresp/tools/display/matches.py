@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from felixresp.tools.display.escaping import printable, truncate, whole_characters
+from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import Letter
-from felixresp.tools.queries.jobs import Fields
+from felixresp.tools.queries.jobs import Fields, Job
 
 _BEFORE, _AFTER = 12, 30  # Bytes around the text.
 _NAME_COLUMNS = 30
@@ -40,13 +41,14 @@ def match_of(text: bytes, fields: Fields, reason: bytes) -> Match:
     return Match("a long field", "…", printable(text), "…")
 
 
-def letter_matches(letter: Letter, in_fields: bytes, in_reason: bytes) -> list[Match]:
-    """Return where a dead letter has each of the texts that it was searched for."""
+def matches(filter_: Filter, job: Job | Letter) -> list[Match]:
+    """Return where a job has each of the texts that it was searched for."""
     found = []
-    if in_fields:
-        found.append(match_of(in_fields, letter.fields or (), b""))
-    if in_reason:
-        found.append(match_of(in_reason, (), letter.reason))
+    if filter_.text:
+        reason = b"" if filter_.is_for_fields else job.reason
+        found.append(match_of(filter_.text, job.fields or (), reason))
+    if filter_.reason_contains:
+        found.append(match_of(filter_.reason_contains, (), job.reason))
     return found
 
 

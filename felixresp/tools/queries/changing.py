@@ -17,8 +17,7 @@ from felixresp.client.waking import wake_parents
 from felixresp.job_format import GROUP
 from felixresp.tools.queries.ending import Ended, Ending
 from felixresp.tools.queries.jobs import Job, first_values
-from felixresp.tools.queries.queues.letter_change import redrive
-from felixresp.tools.queries.queues.restart import Restart
+from felixresp.tools.queries.queues.restart import Restart, redrive
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 # The states in which each change applies.

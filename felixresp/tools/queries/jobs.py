@@ -1,4 +1,4 @@
-"""A job as both tools read it, the filters on jobs, and the fields of a new job."""
+"""A job as both tools read it, and the fields of a new job."""
 
 from __future__ import annotations
 
@@ -9,44 +9,12 @@ from dataclasses import dataclass
 
 from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition_keys
 from felixresp.job_format import job_id_at, job_id_of
-from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 STATES = "running", "cancelling", "retrying", "suspended", "waiting", "scheduled"
 # In this order, a job that comes due or is cancelled during a search is not missed.
 EVERYWHERE = "scheduled", "all", "cancelling"
 Fields = Sequence[tuple[bytes, bytes]]
-
-
-@dataclass(frozen=True, slots=True)
-class Filter:
-    """Which jobs to take.
-
-    An empty task or pattern stands for the jobs that have none.
-    """
-
-    text: bytes = b""
-    task: bytes | None = None
-    pattern: bytes | None = None
-    is_for_fields: bool = False  # No reason need be searched for the text.
-
-    @property
-    def reads_reasons(self) -> bool:
-        return self.pattern is not None or (bool(self.text) and not self.is_for_fields)
-
-    def __bool__(self) -> bool:
-        return bool(self.options())
-
-    def options(self) -> Sequence[Arg]:
-        """Return the filter as options of XJOB SCAN."""
-        options: list[Arg] = []
-        if self.text:
-            options += "TEXT", self.text
-        if self.task is not None:
-            options += "TASK", self.task
-        if self.pattern is not None:
-            options += "PATTERN", self.pattern
-        return options
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,9 +19,7 @@ from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.sessions import Sessions
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.metrics_endpoint import MetricsEndpoint
-from felixresp.tools.web.pages import bulk, give_up
-from felixresp.tools.web.pages.change import change
-from felixresp.tools.web.pages.confirm import question
+from felixresp.tools.web.pages import bulk, dead_change, give_up, pausing
 from felixresp.tools.web.pages.cron import cron, run_now, run_question
 from felixresp.tools.web.pages.enqueue import enqueue, enqueue_form
 from felixresp.tools.web.pages.entry import entry
@@ -61,13 +59,17 @@ _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 async def _question(visit: Visit) -> Page | Message | Redirect:
     if visit.text("do") == "give-up":
         return await give_up.question(visit)
-    return await question(visit)
+    if visit.text("do") in ("pause", "resume"):
+        return await pausing.question(visit)
+    return await dead_change.question(visit)
 
 
 async def _confirmed_change(visit: Visit) -> Page | Message | Redirect:
     if visit.text("do") == "give-up":
         return await give_up.change(visit)
-    return await change(visit)
+    if visit.text("do") in ("pause", "resume"):
+        return await pausing.change(visit)
+    return await dead_change.change(visit)
 
 
 async def _naming_down_shards(

@@ -39,7 +39,7 @@ from felixresp.worker.fail_fast import ask_to_fail_fast
 
 _POOL_SIZE = 4  # Concurrent requests per user.
 _CONNECT_S = 3
-_REPLY_S = 10
+REPLY_S = 10
 _Request = Callable[[Any], Awaitable[Any]]  # Takes a client of redis-py.
 
 
@@ -152,13 +152,13 @@ class Backend:
         for connection in self._connections:
             connection.is_expired = True
 
-    async def ask(self, *arguments: Arg, timeout_s: float = _REPLY_S) -> Any:
+    async def ask(self, *arguments: Arg, timeout_s: float = REPLY_S) -> Any:
         """Run a command. Raises ReplyError, SignedOut or Unreachable."""
         return await self._send(
             lambda client: client.execute_command(*arguments), timeout_s
         )
 
-    async def run(self, trips: RoundTrips[T], timeout_s: float = _REPLY_S) -> T:
+    async def run(self, trips: RoundTrips[T], timeout_s: float = REPLY_S) -> T:
         """Raises SignedOut or Unreachable."""
 
         async def send(commands: list[Command]) -> list[Any]:
@@ -204,7 +204,7 @@ class Backend:
             await connection.pool.disconnect()
 
     async def _execute(self, request: _Request) -> Any:
-        async with asyncio.timeout(_REPLY_S):
+        async with asyncio.timeout(REPLY_S):
             connection = await self._idle.get()
         try:
             if connection.is_expired:

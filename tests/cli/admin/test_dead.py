@@ -173,7 +173,7 @@ def test_what_dies_after_the_preview_stays(queue: Queue, call: Calls) -> None:
     other = queue.kill("gone")
 
     with call.typed("dead", "redrive", "mail", "senders", "--reason", "time") as screen:
-        screen.wait_for("Redrive 5? [y/N] ")
+        screen.wait_for("Redrive 5 dead letters? [y/N] ")
         later = queue.kill("timeout")
         screen.press("y\n")
         assert screen.end() == 0
@@ -190,10 +190,10 @@ def test_nothing_is_done_without_a_yes(queue: Queue, call: Calls) -> None:
     words = "dead", "discard", "mail", "senders"
 
     with call.typed(*words, "--all") as screen:
-        screen.wait_for("Discard 1? [y/N] ")
+        screen.wait_for("Discard 1 dead letter? [y/N] ")
         screen.press("\n")
         assert screen.end() == 1
-    assert "Nothing was discarded." in screen.text
+    assert "Nothing was changed." in screen.text
     done = call(*words, "--all")
     assert done.returncode == 1
     assert (
@@ -226,13 +226,13 @@ def test_an_entry_that_is_gone_can_only_be_discarded(queue: Queue, call: Calls) 
     queue.client.xdel("mail", gone)
     words = "dead", "redrive", "mail", "senders", "--all"
 
-    preview = call.lines(*words, "--dry-run")
+    preview = call(*words, "--dry-run")
 
-    assert preview[0] == "1 dead letter"
-    assert preview[-1] == "1 more can only be discarded: deleted from the stream."
+    assert "Redrive 1 dead letter: nothing was changed" in preview.stdout
+    assert "1 dead letter can only be discarded: deleted" in preview.stderr
     redriven = call(*words, "--yes")
     assert redriven.stdout == "1 redriven.\n"
-    assert preview[-1] in redriven.stderr
+    assert redriven.stderr == preview.stderr
     assert queue.dead() == [gone]
     done = call.json("dead", "discard", "mail", "senders", "--all", "--yes")
     assert (done["found"], done["done"]) == (1, 1)

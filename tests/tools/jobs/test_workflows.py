@@ -8,14 +8,17 @@ from unittest.mock import Mock
 
 import pytest
 
-from felixresp.cli.admin import dead_change
-from felixresp.cli.jobs import change_many
+from felixresp.cli.jobs import bulk
 from felixresp.client.errors import FatalError
 from felixresp.client.round_trips import run_trips
 from felixresp.client.step_format import Parent, steps_key
 from felixresp.tasks import App, ChildFailed, current_job
 from felixresp.tasks.testing import InlineWorker
-from felixresp.tools.queries.queues import letter_change
+from felixresp.tools.queries.bulk import dead_letters
+from felixresp.tools.queries.bulk.action import Action
+from felixresp.tools.queries.bulk.survey import Selection
+from felixresp.tools.queries.jobs import Job
+from felixresp.tools.queries.queues.orphans import Orphans
 from felixresp.tools.queries.queues.restart import Restart
 from tests.docs.support.rules import printed
 from tests.tools.jobs.test_steps import page_of, sign_in_as
@@ -151,7 +154,7 @@ def test_a_cancel_needs_no_permission_for_a_join_that_has_ended(shop, server, re
     ],
 )
 def test_orphans_are_left_out_unless_included(shop, call, monkeypatch, line):
-    monkeypatch.setattr(letter_change, "_BATCH", 3)
+    monkeypatch.setattr(dead_letters, "PAGE", 3)
     preview = call(f"{line} --dry-run")
     assert re.search("Left out: 4 children .* --include-orphans", preview)
     assert not re.search(r'charge\("(caught|discarded)|can only be discarded', preview)
@@ -196,20 +199,16 @@ def test_a_named_orphan_is_redriven_with_a_warning(shop, call, reader, command):
     assert shop.recover() == ["caught"]
 
 
-@pytest.mark.parametrize(
-    ("command", "module"), [("dead redrive", dead_change), ("jobs retry", change_many)]
-)
-def test_a_failure_is_caught_during_the_question(
-    shop, call, monkeypatch, command, module
-):
+@pytest.mark.parametrize("command", ["dead redrive", "jobs retry"])
+def test_a_failure_is_caught_during_the_question(shop, call, monkeypatch, command):
     shop.place("caught sibling")
 
     def confirm(*_):
-        monkeypatch.setattr(module, "confirmed", lambda *_: True)
+        monkeypatch.setattr(bulk, "confirmed", lambda *_: True)
         call("jobs cancel orders --state suspended --task pick --yes")
         return shop.work()
 
-    monkeypatch.setattr(module, "confirmed", confirm)
+    monkeypatch.setattr(bulk, "confirmed", confirm)
 
     assert "Left out: 1 child" in call(f"{command} pay --all")
     assert shop.recover() == []
@@ -240,7 +239,7 @@ def test_a_child_is_left_out_when_its_parents_steps_have_expired(shop, redis, ca
 def test_a_named_child_needs_no_answer_about_its_parent(shop, call, monkeypatch):
     shop.place("plain")
     silence = Mock(side_effect=FatalError("the server does not answer"))
-    monkeypatch.setattr(letter_change.Orphans, "_read_parents", silence)
+    monkeypatch.setattr(Orphans, "_read_parents", silence)
 
     assert "cannot check" in call(f"dead redrive pay {shop.charge_ids[0]} --yes")
     assert shop.recover() == ["plain"]
@@ -309,9 +308,10 @@ def test_a_restart_waits_for_the_code_of_old_children(shop, call, redis, command
 
 
 def restarting(entry_id):
-    change = letter_change.LetterChange("redrive", b"workers", restart=Restart())
-    change.add_ids(b"orders", [entry_id.encode()])
-    return change.run()
+    job = Job(entry_id.encode(), key=b"orders")
+    selection = Selection.of(b"workers", "dead", [job])
+    for step in Action("redrive", selection, Restart()).steps():
+        yield from step
 
 
 @pytest.mark.slow

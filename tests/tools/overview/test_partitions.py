@@ -224,7 +224,7 @@ def test_the_dead_letters_of_a_task_are_not_those_that_mention_it(mail):
     fields = urlencode(page.forms["ask"].fields)
     question = mail.page(f"/ask?{fields}&which=match&do=discard")
 
-    assert "Task “send”" in question.text
+    assert "Task send" in question.text
     assert "2 discarded" in mail.reader.send(question.forms["do"]).text
     assert mail.call("dead redrive mail g --task send --yes") == "0 redriven."
     assert mail.call("dead redrive mail g --task bill --yes") == "2 redriven."

@@ -8,6 +8,7 @@ from hiredis import Reader
 
 from felixresp.client.round_trips import run_trips
 from felixresp.protocol.encoder import encode
+from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.queues.letters import START, LetterScan, cursor_after
 from tests.commands.driver import Driver
 
@@ -24,7 +25,7 @@ def test_a_page_can_end_among_letters_of_one_id_and_time():
             driver.script(f"XNACK {key} g FATAL IDS 1 {id_}")
 
     for _ in range(7):
-        scan, found = LetterScan(KEYS, b"g", (), start), []
+        scan, found = LetterScan(KEYS, b"g", Filter(), start), []
         while not (found or scan.is_done):
             found = run_trips(scan.step(1), partial(answers, driver))
         if found:

@@ -99,7 +99,7 @@ def test_somebody_finds_a_queue_and_puts_letters_back_by_keys(
     press(browser, "x", "j", "j", "x")
     browser.find_element(By.XPATH, "//button[text()='Retry…']").click()
     until(browser, "Retry 2 dead letters?")
-    browser.find_element(By.XPATH, "//button[text()='Retry 2']").click()
+    browser.find_element(By.XPATH, "//button[text()='Retry 2 jobs']").click()
     until(browser, "2 queued for retry.")
 
     assert redis.execute_command("XDLQ", "LEN", "webhook", "deliver") == 23

@@ -101,7 +101,7 @@ def test_chosen_ones_are_put_back_and_no_other(
     assert left(redis) == 28
     assert ids[0] not in done.links
     again = reader.send(question.forms["do"])
-    assert "0 queued for retry. 2 of the 2 had already been removed." in again.text
+    assert "0 of 2 queued for retry. 2 were no longer dead." in again.text
 
 
 def test_all_that_match_are_discarded(
@@ -111,7 +111,7 @@ def test_all_that_match_are_discarded(
     question = choose(page, reader, "discard")
 
     assert "Discard 9 dead letters?" in question.text
-    assert f"Reason like “{GONE}”" in question.text
+    assert f"Reason {GONE}" in question.text
     done = reader.send(question.forms["do"])
     assert "9 discarded." in done.text
     assert left(redis) == 21
@@ -140,7 +140,7 @@ def test_nothing_is_done_if_more_match_than_it_said(
 
     again = reader.post(form.action, [*form.fields, ("count", "7")])
 
-    assert "Nothing was discarded yet." in again.text
+    assert "Nothing was changed." in again.text
     assert "7 matched when you confirmed; 30 match now." in again.text
     assert "Discard 30 dead letters?" in again.text
     assert left(redis) == 30

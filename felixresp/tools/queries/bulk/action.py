@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from math import ceil
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.client.waking import wake_parents
+from felixresp.tools.queries.bulk.dead_letters import xdlq
 from felixresp.tools.queries.bulk.survey import Batch, Selection
 from felixresp.tools.queries.ending import Ended, Ending
-from felixresp.tools.queries.queues.letter_change import redrive
-from felixresp.tools.queries.queues.restart import Restart
+from felixresp.tools.queries.queues.letters import PAGE
+from felixresp.tools.queries.queues.restart import Restart, redrive
 
 STATES = "retrying", "scheduled"  # Every change applies to these.
 _NAMED_STATES = "waiting", "suspended"  # XJOB CANCELMANY takes these only if told to.
@@ -23,10 +25,12 @@ STATES_OF = {
 # The subcommands of XJOB, as XGROUP DESCRIBE names those that are allowed.
 CHANGES = {"run": "runmany", "cancel": "cancelmany", "dead-letter": "deadletter"}
 _IN_DOUBT = "may have run"  # In a router's error.
+# For each batch of unlisted dead letters, the server searches from the lowest ID again.
+_SEARCHES_MAX = 20
 
 
 class Action:
-    """A change of all jobs of a selection.
+    """A change of all jobs of a selection: one of STATES_OF, "redrive" or "discard".
 
     Run each of ``steps()``; if the server does not reply, call ``lose()`` and go on.
     After an error the rest of that stream is left, and the other streams go on.
@@ -56,16 +60,32 @@ class Action:
     def is_whole(self) -> bool:
         return not (self.left or self.unknown or self.ending.failures)
 
+    @property
+    def busy(self) -> int:
+        """Count the jobs among those left that cannot start over yet."""
+        return self.restart.busy if self.restart else 0
+
     def steps(self) -> Iterator[RoundTrips[None]]:
         batches: Iterable[Batch] = self.selection.batches()
         if self.restart:
             batches = list(batches)
             for key, _, ids in batches:
-                if key not in self.errors and not self.is_stopped:
-                    yield self._prepare(self.restart, key, ids)
+                if self._goes_on(key):
+                    yield self._step(key, self.restart.prepare(key, ids))
         for key, state, ids in batches:
-            while ids and key not in self.errors and not self.is_stopped:
-                yield self._step(key, state, ids)
+            while ids and self._goes_on(key):
+                if state == "dead":
+                    yield self._step(key, self._change_dead(key, ids))
+                else:
+                    yield self._step(key, self._change(key, state, ids))
+        unlisted = self.selection.unlisted
+        searches = 1 if self.selection.filter.reads_entries else _SEARCHES_MAX
+        for key in unlisted:
+            size = max(PAGE, ceil(unlisted[key] / searches))
+            while unlisted[key] and self.left and self._goes_on(key):
+                yield self._step(key, self._change_unlisted(key, size))
+        if not (self.errors or self.is_stopped):  # Fewer matched than were counted.
+            self.gone += self.left - self.busy
         if self.ending.parents:  # Last, or a selected parent could run and escape.
             yield wake_parents(self.ending.parents)
 
@@ -76,45 +96,48 @@ class Action:
         self._unanswered = 0
         self.ending.lose(error)
 
-    def _prepare(
-        self, restart: Restart, key: bytes, ids: list[bytes]
-    ) -> RoundTrips[None]:
-        self._key = key
-        try:
-            yield from restart.prepare(key, ids)
-        except ReplyError as error:
-            self.lose(str(error))
+    def _goes_on(self, key: bytes) -> bool:
+        return key not in self.errors and not self.is_stopped
 
-    def _step(self, key: bytes, state: str, ids: list[bytes]) -> RoundTrips[None]:
-        """Change the first of the IDs, and remove those from the list."""
+    def _step(self, key: bytes, trips: RoundTrips[None]) -> RoundTrips[None]:
         self._key = key
         if self.errors:  # If the server is still away, no job's outcome is in doubt.
             yield [("PING",)]
-        self._unanswered = len(ids)
         try:
-            if state == "dead":
-                yield from self._redrive(key, ids)
-            else:
-                yield from self._change(key, state, ids)
+            yield from trips
         except ReplyError as error:
             if _IN_DOUBT not in str(error):
                 self._unanswered = 0
             self.lose(str(error))
 
-    def _redrive(self, key: bytes, ids: list[bytes]) -> RoundTrips[None]:
+    def _change_dead(self, key: bytes, ids: list[bytes]) -> RoundTrips[None]:
+        """Change these dead letters, and empty the list."""
         selection = self.selection
-        restart = self.restart
         # A parent may have caught a failure while the question was open.
         wanted = yield from selection.orphans.filter_ids(key, ids)
         selection.count -= len(ids) - len(wanted)
         self._unanswered = len(wanted)
-        busy_before = restart.busy if restart else 0
-        done = yield from redrive(key, selection.group, wanted, restart)
-        busy = restart.busy - busy_before if restart else 0
-        self._count(len(wanted) - busy, done)
+        busy_before = self.busy
+        if self.change == "discard":  # Steps stay: a parent can still retry its child.
+            (done,) = yield from ask(xdlq(self.change, key, selection.group, *wanted))
+        else:
+            done = yield from redrive(key, selection.group, wanted, self.restart)
+        self._count(len(wanted) - (self.busy - busy_before), done)
         ids.clear()
 
+    def _change_unlisted(self, key: bytes, size: int) -> RoundTrips[None]:
+        """Change the next dead letters that match the filter."""
+        selection = self.selection
+        most = selection.unlisted[key]
+        limit = self._unanswered = min(size, most, self.left)
+        which = "ALL", *selection.filter.options(), "LIMIT", limit
+        (done,) = yield from ask(xdlq(self.change, key, selection.group, *which))
+        selection.unlisted[key] = most - done if done == limit else 0
+        self._count(done, done)
+
     def _change(self, key: bytes, state: str, ids: list[bytes]) -> RoundTrips[None]:
+        """Change the first of the IDs, and remove those from the list."""
+        self._unanswered = len(ids)
         subcommand = CHANGES["run" if self.change == "retry" else self.change]
         option = [state] if state in _NAMED_STATES else []
         group = self.selection.group

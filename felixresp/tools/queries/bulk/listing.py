@@ -8,8 +8,9 @@ from typing import Any, NamedTuple
 
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
+from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.bulk.scan_page import scan_page
-from felixresp.tools.queries.jobs import Filter, Job
+from felixresp.tools.queries.jobs import Job
 
 _COUNT_MAX = 1000
 _DUE_SHIFT = 136  # A cursor of the scheduled jobs begins with a due time.

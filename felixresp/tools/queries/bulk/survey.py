@@ -12,11 +12,12 @@ from typing import Any, NamedTuple
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips, T
+from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.bulk.scan_page import scan_page
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.details import Reason
 from felixresp.tools.queries.finding import jobs_at
-from felixresp.tools.queries.jobs import Filter, Job
+from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.queues.orphans import Orphans
 
 GROUPS_MAX = 2000
@@ -133,6 +134,8 @@ class Selection(Survey):
         self.limit = SELECTION_MAX
         self.orphans = Orphans(group)
         self.counts = Counter[str]()  # By state.
+        # The streams whose dead letters the server selects, with the most to take.
+        self.unlisted: dict[bytes, int] = {}
         self._batches: list[tuple[bytes, str, bytes]] = []
 
     @classmethod
@@ -159,15 +162,19 @@ class Selection(Survey):
             self.count += len(ids)
             self.counts[state] += len(ids)
 
-    def examples(self) -> RoundTrips[list[Job]]:
-        """Read the first, the middle and the last job, as far as they can be read."""
+    def sample(self) -> list[tuple[bytes, bytes]]:
+        """Return the key and ID of the first, the middle and the last job."""
         places = [
             (key, id_)
             for key, _, ids in _first_middle_last(self._batches)
             for id_ in zlib.decompress(ids).split()
         ]
+        return _first_middle_last(places)
+
+    def examples(self) -> RoundTrips[list[Job]]:
+        """Read some of the jobs, as far as they can be read."""
         jobs = []
-        for key, id_ in _first_middle_last(places):
+        for key, id_ in self.sample():
             with suppress(ReplyError):
                 jobs += yield from jobs_at([key], self.group, id_)
         return jobs

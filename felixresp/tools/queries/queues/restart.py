@@ -16,6 +16,7 @@ from felixresp.client.cancelling import Place, cancel_children, read_jobs
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
+    ask,
     fields_of,
     in_transaction,
 )
@@ -100,6 +101,21 @@ class Restart:
             if jobs:
                 done += yield from _restart(jobs)
         return done
+
+
+def redrive(
+    key: bytes, group: bytes, ids: Sequence[bytes], restart: Restart | None
+) -> RoundTrips[int]:
+    """Redrive the dead letters among these entries, and return their number.
+
+    Except in a restart, a task's result, steps and parent are left to its next worker.
+    """
+    if not ids:
+        return 0
+    if restart:
+        return (yield from restart.redrive(key, ids))
+    (done,) = yield from ask(("XDLQ", "REDRIVE", key, group, *ids))
+    return int(done)
 
 
 def _read_dead(key: bytes, ids: Sequence[bytes]) -> RoundTrips[list[_DeadJob]]:

@@ -9,12 +9,12 @@ from dataclasses import replace
 from felixresp.clock import seconds
 from felixresp.engine.groups.dlq.reasons import summary_of
 from felixresp.tools.display.escaping import whole_characters
-from felixresp.tools.display.matches import Match
+from felixresp.tools.display.matches import Match, matches
+from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.queues.letters import LetterScan, cursor_after
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.web.backend import NotAllowed
-from felixresp.tools.web.dead_letters.letter_filter import LetterFilter
 from felixresp.tools.web.visit import Visit
 
 ROWS = 20
@@ -36,15 +36,15 @@ class Search:
     the matches."""
 
     def __init__(
-        self, target: QueueGroup, filters: LetterFilter, start: bytes, *, all_: bool
+        self, target: QueueGroup, filter_: Filter, start: bytes, *, all_: bool
     ) -> None:
-        self.filters = filters
+        self.filter = filter_
         self.letters: list[Letter] = []
         self.matches: dict[tuple[bytes, bytes], Sequence[Match]] = {}  # By key and ID.
         self.next = b""  # The next page's cursor, if there is one.
         self.is_done = False
         self.scan = LetterScan(
-            target.group_keys, target.group, filters.arguments(), start, self._shorten
+            target.group_keys, target.group, filter_, start, self._shorten
         )
         self._all = all_
         self._lock = Lock()
@@ -70,11 +70,11 @@ class Search:
     def _shorten(self, letter: Letter) -> Letter:
         """Note where a row matches, before that part is trimmed away."""
         if len(self.letters) < ROWS:
-            self.matches[letter.stream, letter.id] = self.filters.matches(letter)
-        return brief(letter)
+            self.matches[letter.stream, letter.id] = matches(self.filter, letter)
+        return _brief(letter)
 
 
-def brief(letter: Letter) -> Letter:
+def _brief(letter: Letter) -> Letter:
     """Trim the reason and the fields to what one table row shows: pages are cached."""
     letter = replace(letter, reason=summary_of(letter.reason))
     if letter.fields is None:

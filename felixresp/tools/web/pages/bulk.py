@@ -9,18 +9,16 @@ import asyncio
 import re
 from collections.abc import Coroutine, Mapping
 from secrets import token_urlsafe
-from typing import NamedTuple
 
 from felixresp.client.errors import ReplyError
 from felixresp.clock import SystemClock
 from felixresp.tools.display import bulk
-from felixresp.tools.display.escaping import printable, reason_line
+from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted, number
-from felixresp.tools.display.jobs import content
-from felixresp.tools.display.matches import Match, match_of
 from felixresp.tools.queries.bulk.action import CHANGES, STATES_OF, Action
 from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.jobs import Job
+from felixresp.tools.web import bulk_change
 from felixresp.tools.web.access.sessions import ACTIONS_MAX
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.pages.jobs import (
@@ -29,6 +27,8 @@ from felixresp.tools.web.pages.jobs import (
     read_filter,
     view_queue,
 )
+from felixresp.tools.web.question import Example, Link, Question
+from felixresp.tools.web.refusals import read_only
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 WAIT_S = 2.0  # Then a request is answered with the progress.
@@ -40,19 +40,6 @@ _GONE = Message(
 )
 
 
-class _Example(NamedTuple):
-    """What the question shows of a job, which may be too large to keep."""
-
-    content: str
-    reason: str
-    match: Match | None
-
-    @classmethod
-    def of(cls, job: Job, text: bytes) -> _Example:
-        match = match_of(text, job.fields, job.reason) if text else None
-        return cls(content(job.fields), reason_line(job.reason), match)
-
-
 class _Plan:
     def __init__(
         self, queue: QueueView, action: Action, back: Mapping[str, object]
@@ -60,7 +47,7 @@ class _Plan:
         self.queue, self.action, self.back = queue, action, back
         self.is_confirmed = self.is_ticked = False
         self.error = ""  # Of the counting.
-        self.examples: list[_Example] = []
+        self.examples: list[Example] = []
         self._task: asyncio.Task[None] | None = None
 
     @property
@@ -82,17 +69,9 @@ class _Plan:
         try:
             while not (selection.is_done or self.action.is_stopped):
                 await server.run(selection.step())
-            jobs = await server.run(selection.examples())
-            self.examples = [_Example.of(job, selection.filter.text) for job in jobs]
+            self.examples = await bulk_change.read_examples(server, selection)
         except (ReplyError, SignedOut, Unreachable) as error:
             self.error = bulk.explained(str(error) or "the server did not reply")
-
-    async def change(self, server: Backend) -> None:
-        for step in self.action.steps():
-            try:
-                await server.run(step)
-            except (SignedOut, Unreachable) as error:
-                self.action.lose(str(error) or "the server did not reply")
 
 
 async def select(visit: Visit) -> Redirect | Message:
@@ -101,8 +80,7 @@ async def select(visit: Visit) -> Redirect | Message:
     if do not in CHANGES or state not in STATES_OF[do]:
         raise ValueError(do)
     if CHANGES[do] not in queue.allowed:
-        text = f"User {visit.session.user or 'default'} needs the permission @manage."
-        return Message(403, "Read-only access", text)
+        return read_only(visit, "@manage")
     back = {**queue.values, "state": state, **filter_values(filter_)}
     given = (name for name in ("q", "task", "pattern") if name in visit.values)
     if any(not visit.text(name).strip() for name in given):
@@ -144,7 +122,7 @@ async def show(visit: Visit) -> Page | Redirect | Message:
     plan = visit.session.actions.use(visit.text("id"))
     if not isinstance(plan, _Plan):
         return _GONE
-    if not plan.is_running and (note := _ending(plan)):
+    if not plan.is_running and (note := _ending(visit, plan)):
         return Redirect("jobs", plan.back, note)
     action, selection, queue = plan.action, plan.action.selection, plan.queue
     where = printable(queue.key)
@@ -153,39 +131,40 @@ async def show(visit: Visit) -> Page | Redirect | Message:
     title = bulk.question(action.change, selection)
     if plan.is_running and not plan.is_confirmed:
         title = f"Counting: {number(selection.count)} match so far"
-    context = {
-        "queue": queue,
-        "id": visit.text("id"),
-        "title": title if plan.is_running else f"{title}?",
-        "rows": [
-            ("Queue", where),
-            *([("Selection", "The ticked rows")] if plan.is_ticked else []),
-            *bulk.filter_rows(selection.filter),
-            ("Effect", bulk.effect(action.change, selection)),
-            ("Not affected", bulk.scope(selection)),
-        ],
-        "examples": plan.examples,
-        "button": bulk.command(action.change, selection.count),
-        "is_destructive": action.change != "run",
-        "is_running": plan.is_running,
-        "is_confirmed": plan.is_confirmed,
-        "total": selection.count,
-        "reached": selection.count - action.left,
-        "back": plan.back,
-    }
     # Without a request, which could wait for a shard that is down.
     now = SystemClock().wall_ms()
-    if plan.is_running:
-        return Page("jobs/bulk.html", context, now, refresh_s=1, reload_s=1)
-    return Page("jobs/bulk.html", context, now)
+    question = Question(
+        key=queue.key,
+        group=queue.name,
+        back=Link("Jobs", "jobs", plan.back),
+        title=title if plan.is_running else f"{title}?",
+        rows=[
+            ("Queue", where),
+            *([("Selection", "The ticked rows")] if plan.is_ticked else []),
+            *bulk.preview_rows(action, now),
+        ],
+        route="bulk",
+        hidden=[("id", visit.text("id"))],
+        button=bulk.command(action.change, selection.count),
+        is_destructive=action.change != "run",
+        examples=plan.examples,
+        total=selection.count,
+    )
+    if not plan.is_running:
+        return question.page(now)
+    context = {
+        "question": question,
+        "is_confirmed": plan.is_confirmed,
+        "reached": selection.count - action.left,
+    }
+    return Page("jobs/progress.html", context, now, refresh_s=1, reload_s=1)
 
 
-def _ending(plan: _Plan) -> Flash | None:
+def _ending(visit: Visit, plan: _Plan) -> Flash | None:
     """None while the question is open."""
     action = plan.action
     if plan.is_confirmed:
-        text = " ".join(bulk.remarks(action))
-        return Flash(bulk.outcome(action), text, is_bad=not action.is_whole)
+        return bulk_change.result(action, visit.session.user)
     if plan.error or action.is_stopped:
         return Flash(_UNCHANGED, code=plan.error, is_bad=bool(plan.error))
     if not action.selection.count:
@@ -200,7 +179,7 @@ async def answer(visit: Visit) -> Redirect | Message:
         return _GONE
     if visit.text("stop"):
         await plan.stop()
-    elif not (plan.is_running or _ending(plan)):
+    elif not (plan.is_running or _ending(visit, plan)):
         plan.is_confirmed = True
-        await plan.start(plan.change(visit.session.server))
+        await plan.start(bulk_change.perform(visit.session.server, plan.action))
     return Redirect("bulk", {"id": visit.text("id")})

@@ -7,7 +7,7 @@ from felixresp.tools.display import reports
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.queries.reports.cron import CronRow, cron_request, read_cron_page
 from felixresp.tools.web.backend import Unreachable
-from felixresp.tools.web.pages.change import NO_REPLY, refusal
+from felixresp.tools.web.refusals import NO_REPLY, read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 ROWS = 50
@@ -35,10 +35,7 @@ async def run_question(visit: Visit) -> Page | Redirect | Message:
     if isinstance(row, Flash):
         return _back(visit, row)
     if "run" not in row.allowed:
-        text = (
-            f"User {visit.session.user or 'default'} needs the permission +xcron|run."
-        )
-        return Message(403, "Read-only access", text)
+        return read_only(visit, "+xcron|run")
     context = {"reports": reports, "row": row, "search": visit.text("q")}
     return Page("reports/cron_question.html", context, now)
 

@@ -12,8 +12,9 @@ from felixresp.tools.display.hints import hint, hints_for
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.jobs import new_fields, stream_for
 from felixresp.tools.web.backend import Unreachable
-from felixresp.tools.web.pages.change import NO_REPLY, refusal
 from felixresp.tools.web.pages.jobs import QueueView, view_queue
+from felixresp.tools.web.question import Link, Question
+from felixresp.tools.web.refusals import NO_REPLY, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 _INPUTS = "task", "args", "kwargs", "fields"
@@ -48,22 +49,25 @@ async def enqueue(visit: Visit) -> Page | Redirect:
     except ValueError as error:
         return _form(queue, typed, str(error))
     words = (("word", word) for word in chain.from_iterable(fields))
-    context = {
-        "queue": queue,
-        "whole": queue.key,
-        "title": "Enqueue this job?",
-        "rows": [
+    return Question(
+        key=queue.key,
+        group=queue.name,
+        back=Link("Jobs", "jobs", queue.values),
+        title="Enqueue this job?",
+        rows=[
             ("Job", content(fields)),
             *([("Partition", printable(key))] if key != queue.key else []),
             *((printable(name), printable(value)) for name, value in fields),
         ],
-        "action": "enqueue",
-        "hidden": [("once", token_urlsafe(12)), ("stream", key), *words],
-        "button": "Enqueue the job",
-        "is_destructive": False,
-        "state": None,
-    }
-    return Page("jobs/question.html", context, queue.now)
+        route="enqueue",
+        hidden=[
+            *queue.values.items(),
+            ("once", token_urlsafe(12)),
+            ("stream", key),
+            *words,
+        ],
+        button="Enqueue the job",
+    ).page(queue.now)
 
 
 def _form(queue: QueueView, typed: Mapping[str, str], mistake: str = "") -> Page:

@@ -18,6 +18,8 @@ from felixresp.tools.queries.finding import jobs_at
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import NotAllowed
 from felixresp.tools.web.pages.job_change import apply, job_rows
+from felixresp.tools.web.question import Link, Question
+from felixresp.tools.web.refusals import read_only
 from felixresp.tools.web.visit import Message, Page, Redirect, Visit
 
 
@@ -26,20 +28,19 @@ async def question(visit: Visit) -> Page | Message:
     group, now = visit.name("group"), await visit.now()
     reply = await visit.ask("XGROUP", "DESCRIBE", job.key, group)
     if "nack" not in read_map(Description, reply).allowed:
-        text = f"User {visit.session.user or 'default'} needs the permission @consume."
-        return Message(403, "Read-only access", text)
-    context = {
-        "queue": {"key": job.key, "name": group},
-        "whole": queue_of(job.key),
-        "title": "Dead-letter this job?",
-        "rows": job_rows("give-up", job, now),
-        "action": "do",
-        "hidden": [("do", "give-up"), ("id", job.id)],
-        "button": "Dead-letter the job",
-        "is_destructive": True,
-        "state": job.state,
-    }
-    return Page("jobs/question.html", context, now)
+        return read_only(visit, "@consume")
+    key = queue_of(job.key)
+    return Question(
+        key=key,
+        group=group,
+        back=Link("Jobs", "jobs", {"key": key, "group": group, "state": job.state}),
+        title="Dead-letter this job?",
+        rows=job_rows("give-up", job, now),
+        route="do",
+        hidden=[("do", "give-up"), ("key", job.key), ("group", group), ("id", job.id)],
+        button="Dead-letter the job",
+        is_destructive=True,
+    ).page(now)
 
 
 async def change(visit: Visit) -> Redirect:

@@ -20,8 +20,10 @@ from felixresp.tools.display.jobs import (
 from felixresp.tools.queries.changing import APPLIES, JobChange
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import Unreachable
-from felixresp.tools.web.pages.change import NO_REPLY, refusal
+from felixresp.tools.web.links import Value
 from felixresp.tools.web.pages.jobs import QueueView, named_job, view_queue
+from felixresp.tools.web.question import Link, Question
+from felixresp.tools.web.refusals import NO_REPLY, read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 _UNCHANGED = "Nothing was changed."
@@ -35,27 +37,28 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
     if not isinstance(job, Job):
         return job
     if _PERMISSIONS.get(do, do) not in queue.allowed:
-        text = f"User {visit.session.user or 'default'} needs the permission @manage."
-        return Message(403, "Read-only access", text)
+        return read_only(visit, "@manage")
     now = " now" if do == "run" else ""
-    context = {
-        "queue": queue,
-        "whole": queue_of(queue.key),
-        "title": f"{CHANGES[do].verb} this job{now}?",
-        "rows": job_rows(do, job, queue.now),
-        "action": "job",
-        "hidden": [
-            ("do", do),
-            ("id", job.id),
-            ("was", job.state),
-            ("back", visit.text("back")),
-        ],
-        "button": f"{CHANGES[do].verb} the job{now}",
-        "is_destructive": do != "run",
-        "state": "running" if job.state == "cancelling" else job.state,  # Its tab.
-        "kill_id": job.id if (do, job.state) == ("cancel", "running") else None,
+    route, query = _back(visit, queue, job.state)
+    names: dict[str, Value | None] = {
+        "key": queue.key,
+        "group": queue.name,
+        "id": job.id,
+        "back": visit.text("back"),
     }
-    return Page("jobs/question.html", context, queue.now)
+    kill = Link("Cancel and kill…", "job", {"do": "kill", **names})
+    return Question(
+        key=queue_of(queue.key),
+        group=queue.name,
+        back=Link(route.capitalize(), route, query),
+        title=f"{CHANGES[do].verb} this job{now}?",
+        rows=job_rows(do, job, queue.now),
+        route="job",
+        hidden=[("do", do), ("was", job.state), *names.items()],
+        button=f"{CHANGES[do].verb} the job{now}",
+        is_destructive=do != "run",
+        alternative=kill if (do, job.state) == ("cancel", "running") else None,
+    ).page(queue.now)
 
 
 async def change_job(visit: Visit) -> Redirect | Message:

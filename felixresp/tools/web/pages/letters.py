@@ -7,13 +7,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from felixresp.clock import seconds
+from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
 from felixresp.tools.queries.queues import ask_each, read_rows
 from felixresp.tools.queries.queues.groups import describe_group
-from felixresp.tools.queries.queues.letters import START, reads_entries
+from felixresp.tools.queries.queues.letters import START
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.queues.reasons import count_letters
-from felixresp.tools.web.dead_letters.letter_filter import AGES, CAUSES, LetterFilter
+from felixresp.tools.web.dead_letters.filter_form import (
+    AGES,
+    CAUSES,
+    form_values,
+    link_values,
+    read_filter,
+)
 from felixresp.tools.web.dead_letters.search import ROWS, Search, letter_group
 from felixresp.tools.web.visit import Page, Visit
 
@@ -33,12 +40,12 @@ class Reasons:
     def total(self) -> int:
         return sum(row.count for row in self.rows)
 
-    def matching(self, filters: LetterFilter) -> int | None:
+    def matching(self, filter_: Filter) -> int | None:
         """Return the number that match the filter, or None if unknown."""
-        if reads_entries(filters.arguments()) or not self.is_whole:
+        if filter_.reads_entries or not self.is_whole:
             return None
         return sum(
-            row.count for row in self.rows if filters.pattern in (None, row.pattern)
+            row.count for row in self.rows if filter_.pattern in (None, row.pattern)
         )
 
 
@@ -57,13 +64,13 @@ async def letters(visit: Visit) -> Page:
     group = await visit.session.server.run(
         describe_group(target.group_keys, target.group)
     )
-    filters = LetterFilter.read(visit, now)
-    found = await _find(visit, target, filters.fixed(now), group.dead_letters)
+    filter_ = read_filter(visit, now)
+    found = await _find(visit, target, filter_.before(now), group.dead_letters)
     reasons, search = found.reasons, found.search
     if not visit.text("stop"):
         await search.advance(visit, began_s)
-    matching = reasons.matching(filters)
-    if reads_entries(filters.arguments()) and search.is_done and not visit.text("from"):
+    matching = reasons.matching(filter_)
+    if filter_.reads_entries and search.is_done and not visit.text("from"):
         matching = search.scan.matched
     is_scanning = not search.is_done and not visit.text("stop")
     return Page(
@@ -74,8 +81,9 @@ async def letters(visit: Visit) -> Page:
             "target": target,
             "group": group,
             "letters_max": int(group.settings.get("max-dead-letters", 0)),
-            "filters": filters,
-            "reads_entries": reads_entries(filters.arguments()),
+            "form": link_values(visit),
+            "filter": filter_,
+            "selected": form_values(search.filter),
             "causes": CAUSES,
             "ages": AGES,
             "reasons": reasons,
@@ -94,23 +102,24 @@ async def letters(visit: Visit) -> Page:
 
 
 async def _find(
-    visit: Visit, target: QueueGroup, filters: LetterFilter, total: int
+    visit: Visit, target: QueueGroup, filter_: Filter, total: int
 ) -> _PageState:
     """Resume this page's search, or start one. ``total`` is the unfiltered count."""
     start = visit.name("from")
-    name = f"letters {target.group_keys} {target.group!r} {filters.values()} {start!r}"
+    query = link_values(visit)
+    name = f"letters {target.group_keys} {target.group!r} {query} {start!r}"
     found = visit.session.cache.use(name)
     if isinstance(found, _PageState) and not found.search.is_done:
         return found
-    all_ = reads_entries(filters.arguments()) and not start
-    search = Search(target, filters, start or START, all_=all_)
-    found = _PageState(await _reasons(visit, target, filters, total), search)
+    all_ = filter_.reads_entries and not start
+    search = Search(target, filter_, start or START, all_=all_)
+    found = _PageState(await _reasons(visit, target, filter_, total), search)
     visit.session.cache.keep(name, found)
     return found
 
 
 async def _reasons(
-    visit: Visit, target: QueueGroup, filters: LetterFilter, total: int
+    visit: Visit, target: QueueGroup, filter_: Filter, total: int
 ) -> Reasons:
     """Count by pattern, ignoring the pattern, text and task filters. The result is
     cached, as counting a million dead letters is slow."""
@@ -121,19 +130,18 @@ async def _reasons(
     latest = read_rows(Letter, {key: rows for key, (_, _, rows) in scans.items()})
     # The total alone would miss equal numbers of additions and removals.
     newest_ms = [letter.dead_at for letter in latest]
-    others = replace(filters, pattern=None, text="", task=None)
-    name = f"reasons {keys} {group!r} {others.values()} {total} {newest_ms}"
+    others = replace(filter_, pattern=None, text=None, task=None)
+    query = link_values(visit) | dict.fromkeys(("pattern", "text", "task"))
+    name = f"reasons {keys} {group!r} {query} {total} {newest_ms}"
     cached = visit.session.cache.use(name)
-    if isinstance(cached, Reasons) and not filters.age:
+    if isinstance(cached, Reasons) and not query["age"]:
         return cached
     try:
         async with asyncio.timeout(COUNT_S):
-            rows = await run(
-                count_letters(keys, group, *others.arguments()), COUNT_S + 1
-            )
+            rows = await run(count_letters(keys, group, *others.options()), COUNT_S + 1)
     except TimeoutError:
         return Reasons((), is_whole=False, timed_out=True)
     reasons = Reasons(rows, len(rows) < REASONS_MAX)
-    if not filters.age:
+    if not query["age"]:
         visit.session.cache.keep(name, reasons)
     return reasons

@@ -141,7 +141,7 @@ def test_a_change_is_made_with_the_rights_of_who_signed_in(
 
     found = outside.post("/do", [*place, ("do", "discard"), ("count", "1")])
 
-    refusal = "Nothing was discarded. User viewer lacks the permission for this."
+    refusal = "Nothing was changed. User viewer lacks the permission for this."
     assert refusal in found.text
     assert closed.execute_command("XDLQ", "LEN", "mail", "senders") == 1
 

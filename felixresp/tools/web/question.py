@@ -1,0 +1,64 @@
+"""The page that asks before a queue or its jobs are changed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from felixresp.client.round_trips import Command
+from felixresp.tools.display.escaping import printable, reason_line
+from felixresp.tools.display.formatting import counted
+from felixresp.tools.display.jobs import content
+from felixresp.tools.display.matches import Match, matches
+from felixresp.tools.queries.bulk.filter import Filter
+from felixresp.tools.queries.jobs import Job
+from felixresp.tools.queries.queues.lookup import QueueGroup
+from felixresp.tools.web.links import Value
+from felixresp.tools.web.visit import Page
+
+
+class Link(NamedTuple):
+    label: str
+    route: str
+    query: Mapping[str, object]
+
+
+class Example(NamedTuple):
+    """What the question shows of a job, which may be too large to keep."""
+
+    content: str
+    reason: str
+    matches: Sequence[Match]
+
+    @classmethod
+    def of(cls, job: Job, filter_: Filter) -> Example:
+        shown = content(job.fields) if job.fields else printable(job.id)
+        return cls(shown, reason_line(job.reason), matches(filter_, job))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Question:
+    key: bytes
+    group: bytes | None
+    back: Link  # The page that led here.
+    title: str
+    rows: Sequence[tuple[str, str]]
+    route: str  # Takes the form.
+    hidden: Sequence[tuple[str, Value | None]]
+    button: str  # Empty if there is nothing to confirm.
+    is_destructive: bool = False  # Gets a red button.
+    examples: Sequence[Example] = ()
+    total: int = 0  # The number of jobs that the examples stand for.
+    trial: int = 0  # A second button changes only so many.
+    alternative: Link | None = None
+    command: Command = ()  # Does the same in one stream.
+    has_partitions: bool = False
+
+    def page(self, now: int) -> Page:
+        return Page("question.html", {"question": self}, now)
+
+
+def group_row(queue: QueueGroup, keys: Sequence[bytes]) -> tuple[str, str]:
+    partitions = f", in {counted(len(keys), 'partition')}" if len(keys) > 1 else ""
+    return "Group", f"{printable(queue.group)} on {printable(queue.key)}{partitions}"

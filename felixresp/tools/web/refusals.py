@@ -1,0 +1,31 @@
+"""What the dashboard says when a change is refused, or gets no reply."""
+
+from __future__ import annotations
+
+from felixresp.client.errors import ReplyError
+from felixresp.tools.web.backend import Unreachable
+from felixresp.tools.web.visit import Flash, Message, Visit
+
+NO_REPLY = Flash(
+    "The server did not reply.",
+    "The outcome is unknown: check before you try again.",
+    is_bad=True,
+)
+
+
+def read_only(visit: Visit, permission: str) -> Message:
+    text = f"User {visit.session.user or 'default'} needs the permission {permission}."
+    return Message(403, "Read-only access", text)
+
+
+def refusal(title: str, user: str, error: ReplyError | Unreachable) -> Flash:
+    code = str(error) or "the server did not reply"
+    return Flash(title, advice(user, code), code, is_bad=True)
+
+
+def advice(user: str, error: str) -> str:
+    if "no permissions" in error.lower():  # redis-py drops the NOPERM.
+        return f"User {user or 'default'} lacks the permission for this."
+    if error.startswith("MISCONF"):
+        return "The server's disk is full. Writes are refused until space is freed."
+    return ""
