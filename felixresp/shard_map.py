@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from felixresp.engine.slots import SLOT_COUNT, hash_slot
+from felixresp.slots import SLOT_COUNT, hash_slot
 
 # The number's four bits are reversed, so that neighbours lie on different shards.
 DATABASE_SLOTS: Final[tuple[int, ...]] = tuple(

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from binascii import crc32, crc_hqx
+from binascii import crc32
 from functools import cache
 from itertools import count
 
-SLOTS = 16384
+from felixresp.slots import SLOT_COUNT, hash_slot
+
 PARTITIONS_MAX = 256
 
 
@@ -74,6 +75,6 @@ def _tags(partitions: int) -> list[int]:
     numbers = count()
     while len(tags) < partitions:
         tag = next(numbers)
-        slot = crc_hqx(b"%d" % tag, 0) % SLOTS
-        tags.setdefault(slot * partitions // SLOTS, tag)
+        slot = hash_slot(b"%d" % tag)
+        tags.setdefault(slot * partitions // SLOT_COUNT, tag)
     return [tags[part] for part in range(partitions)]

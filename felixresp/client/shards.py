@@ -7,15 +7,14 @@ them. The router's side is in router/fanout/fail_fast.py.
 from __future__ import annotations
 
 import re
-from binascii import crc_hqx
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from felixresp.client.errors import FatalError
-from felixresp.client.partitions import SLOTS
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
+from felixresp.slots import hash_slot
 
 FAIL_FAST: Final = b"felixresp-fail-fast"
 LIST_SHARDS: Final = b"felixresp-shards"
@@ -57,9 +56,7 @@ def is_shard_down(error: BaseException) -> bool:
 def lies_in(shards: Sequence[Shard], key: str | bytes) -> bool:
     """Tell whether the key's slot belongs to one of these shards."""
     data = key.encode("utf-8", "surrogateescape") if isinstance(key, str) else key
-    _, _, after_brace = data.partition(b"{")
-    tag, brace, _ = after_brace.partition(b"}")
-    slot = crc_hqx(tag if tag and brace else data, 0) % SLOTS
+    slot = hash_slot(data)
     return any(shard.first_slot <= slot <= shard.last_slot for shard in shards)
 
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Sequence
 from typing import Final, Protocol
 
-from felixresp.engine.slots import hash_slot
 from felixresp.shard_map import DATABASE_SLOTS, ShardMap
+from felixresp.slots import hash_slot
 
 HOLD_S: Final = 4.0  # Wait for a primary; most clients time out after 5 s.
 NO_PRIMARY: Final = b"-TRYAGAIN shard %d has no owner that answers\r\n"

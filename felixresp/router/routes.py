@@ -8,7 +8,7 @@ from felixresp.commands.command import Command
 from felixresp.commands.row import Flags
 from felixresp.commands.sharding.spread import FOR_ALL_SHARDS
 from felixresp.commands.table import COMMANDS
-from felixresp.engine.slots import hash_slot
+from felixresp.slots import hash_slot
 
 NO_SLOT: Final = -1
 SEVERAL_SLOTS: Final = -2

@@ -11,8 +11,8 @@ from itertools import count
 import pytest
 import redis
 
-from felixresp.engine.slots import hash_slot
 from felixresp.router.routes import find_route
+from felixresp.slots import hash_slot
 from tests.router.running import Plain, words
 from tests.shards.nodes import Node, key_in
 from tests.support.certificates import Authority

@@ -15,8 +15,8 @@ from itertools import count
 from pathlib import Path
 
 from felixresp.cli.shards import command
-from felixresp.engine.slots import hash_slot
 from felixresp.shard_map import ShardMap, even_shards
+from felixresp.slots import hash_slot
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
 

@@ -10,9 +10,9 @@ from redis.exceptions import ResponseError
 from felixresp.clock import SystemClock, boot_seconds
 from felixresp.config import Settings
 from felixresp.engine.scheduling.due_entries import append_due
-from felixresp.engine.slots import hash_slot
 from felixresp.server.pruning import Pruning
 from felixresp.shard_map import OwnShard, ShardMap, even_shards
+from felixresp.slots import hash_slot
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.link import Link
 from felixresp.storage.postgresql.store import PostgresStore

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from felixresp.engine.slots import SLOT_COUNT, hash_slot
+from felixresp.slots import SLOT_COUNT, hash_slot
 from felixresp.worker import Worker, consumer, partition_for, partition_keys
 from tests.support.waiting import WAIT_S, until
 from tests.worker.running import fields, running

@@ -29,9 +29,9 @@ from felixresp.commands.glob import matcher
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, key_range, one_key
 from felixresp.config import MiB
-from felixresp.engine.slots import hash_slot
 from felixresp.protocol.reply import Push, Replies, Reply
 from felixresp.shard_map import DATABASE_SLOTS
+from felixresp.slots import hash_slot
 
 # Limits per connection. Every message is matched against every pattern.
 _PATTERNS_MAX = 1000

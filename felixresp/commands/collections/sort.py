@@ -3,7 +3,6 @@ does in the C locale."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from math import isnan
 
@@ -19,11 +18,11 @@ from felixresp.engine.collections.list_value import PUSH_RIGHT, ListValue
 from felixresp.engine.collections.set_value import SetValue
 from felixresp.engine.collections.sorted_set import SortedSet
 from felixresp.engine.errors import TooLarge, WrongType
-from felixresp.engine.slots import hash_slot
 from felixresp.engine.strings.string_value import String
 from felixresp.engine.value import Value
 from felixresp.protocol.doubles import parse_double
 from felixresp.protocol.reply import Reply
+from felixresp.slots import hash_slot, pattern_slot
 
 _NOT_NUMBERS = b"ERR One or more scores can't be converted into double"
 _DENIED = b"ERR %b option of SORT denied due to insufficient ACL permissions."
@@ -33,7 +32,6 @@ _OTHER_SLOTS = (
 )
 _TOO_LARGE = b"ERR SORT would need more memory than proto-max-bulk-len"
 _SLOT_BYTES = 8  # Of one item in a result.
-_FIXED_TAG = re.compile(rb"[^*?[\\{]*\{[^*?[\\}]+\}")  # Before any wildcard.
 _ARGUMENTS = {b"BY": 1, b"GET": 1, b"LIMIT": 2}
 
 
@@ -71,8 +69,8 @@ def _pattern(ctx: Context, key: bytes, args: Args, option: bytes) -> bytes:
     pattern = args.bytes()
     client = ctx.client
     if client.checks_keys and not client.db and pattern != b"#":
-        tagged = _FIXED_TAG.match(pattern)
-        if tagged is None or hash_slot(tagged[0]) != hash_slot(key):
+        slot = pattern_slot(pattern)
+        if slot != hash_slot(key):
             if client.shard is None or client.port_kind is PortKind.CLUSTER:
                 raise CommandError(_OTHER_SLOTS % option)
             if b"*" in pattern:  # Otherwise it names no key, as in BY nosort.

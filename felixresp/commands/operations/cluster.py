@@ -18,9 +18,9 @@ from felixresp.commands.error_texts import CROSS_SLOT, CommandError, moved, show
 from felixresp.commands.help import help_row
 from felixresp.commands.ports import PortKind, own_host
 from felixresp.commands.row import Row, container
-from felixresp.engine.slots import SLOT_COUNT, hash_slot
 from felixresp.protocol.reply import OK, Map, Reply, Verbatim
 from felixresp.shard_map import OwnShard, Shard
+from felixresp.slots import SLOT_COUNT, hash_slot
 
 # The state stays ok, as in Redis with cluster-require-full-coverage no. With any other
 # state, ioredis would not connect to the shards that are up.

@@ -6,12 +6,11 @@ what would break after a grow. The rules for keys are in slot_checks.py.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
-from felixresp.engine.slots import hash_slot
 from felixresp.shard_map import DATABASE_SLOTS
+from felixresp.slots import pattern_slot
 
 
 def _names(text: bytes) -> frozenset[bytes]:
@@ -44,7 +43,6 @@ _IN_ANY_DATABASE: Final = _CHANGES | _names(
 FOR_ALL_SHARDS: Final = _IN_DATABASE_0 | _IN_ANY_DATABASE
 
 _DATABASES: Final = {b"%d" % db: db for db in range(len(DATABASE_SLOTS))}
-_FIXED_TAG: Final = re.compile(rb"[^*?[\\{]*\{[^*?[\\}]+\}")  # Before any wildcard.
 _ONE_SHARD_ONLY: Final = (
     b"ERR %b is not allowed in database 0, which is spread over shards"
 )
@@ -115,5 +113,4 @@ def matched_slot(name: bytes, request: Sequence[bytes]) -> int | None:
     if name == b"scan":
         options = zip(map(bytes.upper, request[2::2]), request[3::2], strict=False)
         pattern = dict(options).get(b"MATCH", b"")
-    tagged = _FIXED_TAG.match(pattern)
-    return None if tagged is None else hash_slot(tagged[0])
+    return pattern_slot(pattern)

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Change, Dropped
 from felixresp.engine.groups.group import Group
-from felixresp.engine.slots import hash_slot
 from felixresp.engine.value import Value
 from felixresp.engine.value_set import ValueSet
+from felixresp.slots import hash_slot
 
 if TYPE_CHECKING:
     from felixresp.engine.keys.keyspace import Keyspace

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.client.shards import LIST_SHARDS, SHARD_DOWN
 from felixresp.clock import seconds
-from felixresp.engine.slots import SLOT_COUNT
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Map
 from felixresp.router.fanout import replies
 from felixresp.router.operation import Caller, Operation
+from felixresp.slots import SLOT_COUNT
 
 if TYPE_CHECKING:
     from felixresp.router.client import Client

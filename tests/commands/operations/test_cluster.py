@@ -15,8 +15,8 @@ import pytest
 from conformance import servers, wire
 from felixresp.commands.ports import PortKind
 from felixresp.commands.table import COMMANDS
-from felixresp.engine.slots import hash_slot
 from felixresp.protocol.reply import Error
+from felixresp.slots import hash_slot
 from tests.commands.driver import Driver
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import until

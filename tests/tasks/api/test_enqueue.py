@@ -348,7 +348,7 @@ def test_a_script_names_its_tasks_as_the_worker_will_and_loads_no_server(tmp_pat
 
     name, *loaded = done.stdout.split()
     assert name == "shop.send"
-    shared = {"job_format", "redaction", "system"}
+    shared = {"job_format", "redaction", "slots", "system"}
     assert set(loaded) == {"tasks", "worker", "client", *shared}
 
 

@@ -13,8 +13,8 @@ from redis import Redis, ResponseError
 from felixresp.client import round_trips
 from felixresp.client.partitions import partition_for
 from felixresp.client.step_format import steps_key
-from felixresp.engine.slots import hash_slot
 from felixresp.shard_map import ShardMap, even_shards
+from felixresp.slots import hash_slot
 from felixresp.tasks import App, JobCancelled, JobFailed
 from felixresp.tools.queries import ending
 from felixresp.tools.queries.bulk import action, survey

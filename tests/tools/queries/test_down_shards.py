@@ -4,7 +4,7 @@ import pytest
 
 from felixresp.client.partitions import partition_keys
 from felixresp.client.shards import Shard, ShardDown, lies_in
-from felixresp.engine.slots import hash_slot
+from felixresp.slots import hash_slot
 from felixresp.tools.queries.queues.outages import require_whole
 
 

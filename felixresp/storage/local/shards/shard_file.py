@@ -19,8 +19,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from felixresp.engine.slots import SLOT_COUNT
 from felixresp.shard_map import Process, Shard, even_shards
+from felixresp.slots import SLOT_COUNT
 from felixresp.storage.base import Corrupt, Misplaced
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
 from felixresp.storage.local.damage import advice

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.engine.slots import hash_slot
+from felixresp.slots import hash_slot
 
 
 @pytest.mark.parametrize(

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from binascii import crc_hqx
 from typing import Final
 
 SLOT_COUNT: Final = 16384
+_FIXED_TAG: Final = re.compile(rb"[^*?[\\{]*\{[^*?[\\}]+\}")  # Before any wildcard.
 
 
 def hash_slot(key: bytes) -> int:
@@ -13,3 +15,9 @@ def hash_slot(key: bytes) -> int:
     start = key.find(b"{") + 1
     end = key.find(b"}", start) if start else 0
     return crc_hqx(key[start:end] if end > start else key, 0) % SLOT_COUNT
+
+
+def pattern_slot(pattern: bytes) -> int | None:
+    """The slot of all keys that the pattern can match, if its hash tag fixes one."""
+    tagged = _FIXED_TAG.match(pattern)
+    return None if tagged is None else hash_slot(tagged[0])
