@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from binascii import crc32
 from functools import cache
 from itertools import count
@@ -61,11 +60,6 @@ def partition_for(name: str, partitions: int, key: str) -> str:
     """
     checksum = crc32(key.encode("utf-8", "surrogateescape"))
     return partition_keys(name, partitions)[checksum % partitions]
-
-
-def queue_of(stream: str) -> str:
-    """Return the name of the queue that has this stream, or this partition."""
-    return re.sub(r":\{\d+\}\Z", "", stream)
 
 
 @cache

@@ -1,17 +1,9 @@
-"""What makes streams one queue: the name that they share, its state and its harm."""
+"""The state and the harm of a queue, from those of its streams."""
 
 from __future__ import annotations
 
 _RETRYING_MIN = 10
 _DELIVERING = "overfull", "dying", "failing", "runs", "idle"
-
-
-def queue_of(key: bytes) -> bytes:
-    """``mail`` for the partition ``mail:{3}``. Any other key is a queue of its own."""
-    if not key.endswith(b"}"):
-        return key
-    name, _, tag = key[:-1].partition(b":{")
-    return name if name and tag.isdigit() and b"{" not in name else key
 
 
 def queue_state(

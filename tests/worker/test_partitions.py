@@ -7,6 +7,7 @@ import threading
 
 import pytest
 
+from felixresp.job_format import queue_of
 from felixresp.slots import SLOT_COUNT, hash_slot
 from felixresp.worker import Worker, consumer, partition_for, partition_keys
 from tests.support.waiting import WAIT_S, until
@@ -32,6 +33,23 @@ def test_each_partition_has_its_own_range_of_slots(count):
 def test_partitions_that_cannot_work_are_refused(name, count):
     with pytest.raises(ValueError, match=r"partitions is|brace"):
         partition_keys(name, count)
+
+
+@pytest.mark.parametrize(
+    ("name", "count"),
+    [
+        ("mail", 1),
+        ("mail", 256),
+        ("a}:b", 2),
+        ("{shop}:mail:{3}", 1),
+        ("mail:{x}", 1),
+        ("mail:{٣}", 1),
+    ],
+)
+def test_each_partition_leads_back_to_its_queue(name, count):
+    queues = {queue_of(key.encode()) for key in partition_keys(name, count)}
+
+    assert queues == {name.encode()}
 
 
 def test_full_partitions_take_turns(server, client):

@@ -49,9 +49,9 @@ from felixresp.engine.groups.stats.overview import STATES, GroupStatus, State
 from felixresp.engine.groups.stats.task_queues import holds_tasks
 from felixresp.engine.groups.stats.trouble import LOOKS_MAX
 from felixresp.engine.ids import format_id
-from felixresp.engine.partitions import queue_of
 from felixresp.engine.rates import DIGITS, MINUTES
 from felixresp.engine.streams.stream import Stream
+from felixresp.job_format import queue_of
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply
 

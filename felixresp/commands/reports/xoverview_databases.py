@@ -19,8 +19,8 @@ from felixresp.commands.reports.xoverview_totals import StreamRow
 from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.groups.stats.overview import GroupStatus
 from felixresp.engine.keys.list_index import QUEUE_NAME
-from felixresp.engine.partitions import queue_of
 from felixresp.engine.streams.stream import Stream
+from felixresp.job_format import queue_of
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Reply
 

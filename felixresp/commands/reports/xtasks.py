@@ -15,7 +15,6 @@ from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.reports.streams import exists, may_see, report
 from felixresp.commands.row import Row
-from felixresp.engine.partitions import queue_of
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.task_stats import (
     BUCKETS,
@@ -31,6 +30,7 @@ from felixresp.engine.task_stats import (
     bucket_start,
     has_recovered,
 )
+from felixresp.job_format import queue_of
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply
 

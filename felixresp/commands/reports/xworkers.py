@@ -29,7 +29,7 @@ from felixresp.engine.groups.consumers.handouts import Consumer
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.intervention import job_state
 from felixresp.engine.ids import EntryID, format_id
-from felixresp.engine.partitions import queue_of
+from felixresp.job_format import queue_of
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply
 
