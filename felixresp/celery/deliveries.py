@@ -21,8 +21,8 @@ from felixresp.celery.entries import Claim, Entry
 from felixresp.celery.heartbeat import Heartbeat
 from felixresp.celery.heartbeat_process import Command
 from felixresp.celery.postponed import unless_shard_down
-from felixresp.celery.streams import Streams, is_full
-from felixresp.worker.client import is_transient
+from felixresp.celery.streams import Streams
+from felixresp.worker.client import is_full, is_transient
 
 _FRESH_S = 3.0  # No claim is lost this soon: see disconnect-grace-ms.
 

@@ -18,7 +18,7 @@ from kombu.exceptions import OperationalError
 
 from felixresp.celery.defaults import add_defaults
 from felixresp.celery.entries import RESEND_ID
-from felixresp.celery.streams import is_full
+from felixresp.worker.client import is_full
 
 _WAIT_MAX_S = 60
 _RETRY_S = 1

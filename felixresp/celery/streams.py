@@ -13,7 +13,7 @@ from typing import Any
 
 from hiredis import pack_command
 from kombu.transport.redis import PRIORITY_STEPS, Channel
-from redis import ConnectionPool, OutOfMemoryError, RedisError, ResponseError
+from redis import ConnectionPool, RedisError, ResponseError
 
 from felixresp.celery.entries import Claim, Entry
 from felixresp.celery.heartbeat_process import Command, heartbeat_command
@@ -24,7 +24,7 @@ from felixresp.job_format import (
     GROUP,
     side_key,
 )
-from felixresp.worker.client import is_transient
+from felixresp.worker.client import is_full, is_transient
 
 _SETTINGS = {
     "mode": "lease",
@@ -330,10 +330,6 @@ def consumer_name() -> str:
 
 def is_missing(error: ResponseError) -> bool:
     return str(error).startswith(_MISSING)
-
-
-def is_full(error: BaseException) -> bool:
-    return isinstance(error, OutOfMemoryError) or "MISCONF" in str(error)
 
 
 def _group(key: str, settings: Mapping[str, object]) -> list[Command]:

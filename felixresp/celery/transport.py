@@ -31,7 +31,8 @@ from felixresp.celery.entries import (
 )
 from felixresp.celery.pools import is_shutting_down
 from felixresp.celery.postponed import Postponed, unless_shard_down
-from felixresp.celery.streams import Streams, consumer_name, is_full, is_missing
+from felixresp.celery.streams import Streams, consumer_name, is_missing
+from felixresp.worker.client import is_full
 
 _POLL_COUNT_MAX = 100
 _PAUSED_WAIT_S = 0.05
