@@ -1,10 +1,17 @@
-"""Check that the installed kombu has the private parts that the transport builds on."""
+"""Check that kombu and Celery have the private parts that this package builds on."""
 
 from __future__ import annotations
 
+import dis
 import inspect
 import warnings
+from collections.abc import Iterator
+from types import CodeType
+from typing import Any
 
+import billiard.pool
+import billiard.process
+import celery
 import kombu
 from kombu.transport.redis import Channel
 
@@ -43,6 +50,54 @@ def check_kombu() -> None:
     if ".".join(kombu.__version__.split(".")[:2]) not in TESTED:
         msg = f"felixresp:// is not tested with kombu {kombu.__version__}; {remedy}"
         warnings.warn(msg, RuntimeWarning, stacklevel=2)
+
+
+def check_prefork(pool: Any) -> bool:
+    """Tell whether a running prefork pool has the private parts that pools.py uses,
+    and warn if not.
+
+    That is no error: without the workaround a task may run twice, but none is lost.
+    """
+    inner = getattr(pool, "_pool", None)
+    setters = (  # Each with the names that it has, or gives to jobs and processes.
+        (inner, "_active_writers _busy_workers _cache _flush_writer _write_to _writer"),
+        (billiard.pool.ApplyResult, "_accept_callback"),
+        (billiard.pool.Worker, "inqW_fd"),
+        (billiard.process.BaseProcess, "_is_alive"),
+    )
+    changed: list[str] = []
+    if inner is None:
+        changed.append("_pool")
+    else:
+        for setter, names in setters:
+            changed += sorted(set(names.split()) - _defined_by(setter))
+    if changed:
+        msg = (
+            f"the prefork pool of Celery {celery.__version__} with billiard"
+            f" {billiard.__version__} has changed in {', '.join(changed)}, so running"
+            " tasks may run again after a shutdown or a reconnect; install a release"
+            f" that is tested: pip install 'celery=={TESTED[-1]}.*'"
+        )
+        warnings.warn(msg, RuntimeWarning, stacklevel=2)
+    return not changed
+
+
+def _defined_by(setter: object) -> set[str]:
+    """Return the attributes of an object or a class, and those that its methods set."""
+    names = set(dir(setter))
+    for base in inspect.getmro(setter if isinstance(setter, type) else type(setter)):
+        for method in filter(inspect.isfunction, vars(base).values()):
+            if code := getattr(inspect.unwrap(method), "__code__", None):
+                names.update(_assigned_in(code))
+    return names
+
+
+def _assigned_in(code: CodeType) -> Iterator[str]:
+    for instruction in dis.get_instructions(code):
+        if instruction.opname == "STORE_ATTR":
+            yield instruction.argval
+    for nested in filter(inspect.iscode, code.co_consts):
+        yield from _assigned_in(nested)
 
 
 def _parameters(name: str) -> str | None:

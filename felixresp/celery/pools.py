@@ -1,4 +1,7 @@
-"""Workarounds for Celery's pools, where they would delay an ack or a shutdown."""
+"""Workarounds for Celery's pools, where they would delay an ack or a shutdown.
+
+kombu_check.py lists the private names that are needed here.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +18,8 @@ from celery.concurrency import prefork, solo, thread
 from celery.signals import worker_shutting_down
 from celery.worker import state
 
+from felixresp.celery.kombu_check import check_prefork
+
 _consumers: WeakSet[Any] = WeakSet()  # Of the workers in this process.
 
 
@@ -28,7 +33,8 @@ def patch_pool(sender: Any, **_: object) -> None:
     if hub is None:
         return
     if isinstance(pool, prefork.TaskPool):
-        _keep_running_tasks(pool)
+        if check_prefork(pool):
+            _keep_running_tasks(pool)
     elif isinstance(pool, thread.TaskPool):
         # Celery 5.6 would run all prefetched tasks first.
         pool.executor.shutdown = partial(pool.executor.shutdown, cancel_futures=True)
