@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from felixresp.client.errors import ReplyError
-from felixresp.job_format import GROUP, queue_of
+from felixresp.engine.partitions import queue_of
+from felixresp.job_format import GROUP
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.queries.finding import ENTRY_ID, AmbiguousID, is_entry_id
 from felixresp.tools.queries.queues.letter_change import LetterChange, find_letters

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from felixresp.client.round_trips import Command, RoundTrips, ask
-from felixresp.job_format import queue_of
+from felixresp.engine.partitions import queue_of
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.finding import AmbiguousID, find_by_own_id, is_entry_id
