@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
-from binascii import crc32, crc_hqx
+from binascii import crc32
 from functools import cache
 from itertools import count
 
-SLOTS = 16384
+from felixresp.slots import SLOT_COUNT, hash_slot
+
 PARTITIONS_MAX = 256
 
 
@@ -62,11 +62,6 @@ def partition_for(name: str, partitions: int, key: str) -> str:
     return partition_keys(name, partitions)[checksum % partitions]
 
 
-def queue_of(stream: str) -> str:
-    """Return the name of the queue that has this stream, or this partition."""
-    return re.sub(r":\{\d+\}\Z", "", stream)
-
-
 @cache
 def _tags(partitions: int) -> list[int]:
     """Find the lowest number that hashes into each partition's range of slots."""
@@ -74,6 +69,6 @@ def _tags(partitions: int) -> list[int]:
     numbers = count()
     while len(tags) < partitions:
         tag = next(numbers)
-        slot = crc_hqx(b"%d" % tag, 0) % SLOTS
-        tags.setdefault(slot * partitions // SLOTS, tag)
+        slot = hash_slot(b"%d" % tag)
+        tags.setdefault(slot * partitions // SLOT_COUNT, tag)
     return [tags[part] for part in range(partitions)]
