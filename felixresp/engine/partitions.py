@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from felixresp.job_format import queue_of
-
-__all__ = ["harm", "holds_up", "queue_of", "queue_state"]
-
 _RETRYING_MIN = 10
 _DELIVERING = "overfull", "dying", "failing", "runs", "idle"
 

@@ -16,7 +16,7 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.engine.partitions import queue_of
+from felixresp.job_format import queue_of
 from felixresp.tools.display.bulk import is_too_old
 from felixresp.tools.display.escaping import printable, reason_line, value_lines
 from felixresp.tools.display.formatting import counted

@@ -18,7 +18,7 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
-from felixresp.engine.partitions import queue_of
+from felixresp.job_format import queue_of
 from felixresp.tools.display import reports
 from felixresp.tools.display.escaping import printable, shell_quoted
 from felixresp.tools.display.hints import hint

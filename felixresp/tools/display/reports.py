@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from felixresp.engine.partitions import queue_of
+from felixresp.job_format import queue_of
 from felixresp.tools.display.escaping import printable, reason_line
 from felixresp.tools.display.formatting import age, counted, due, number, timestamp
 from felixresp.tools.queries.reports.cron import CronRow

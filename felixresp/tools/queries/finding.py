@@ -11,7 +11,7 @@ from felixresp.client.cancelling import UNFINISHED
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
-from felixresp.engine.partitions import queue_of
+from felixresp.job_format import queue_of
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.bulk.listing import QueueScan
 from felixresp.tools.queries.jobs import EVERYWHERE, Job

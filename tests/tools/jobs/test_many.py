@@ -318,10 +318,8 @@ def test_refused_permissions_are_in_the_account(reader, redis):
     question = ask(reader, retrying(reader), "cancel", ("which", "match"))
     text = reader.send(question.forms["bulk"]).text
 
-    assert (
-        f"30 of 40 jobs cancelled. 10 were not changed. User bob lacks the permission for this. {KEYS[3]}: "
-        in text
-    )
+    assert "30 of 40 jobs cancelled. 10 were not changed." in text
+    assert f"User bob lacks the permission for this. {KEYS[3]}: " in text
     assert "The result of 30 jobs could not be stored" in text
     assert counts(redis, "delayed") == [0, 0, 0, 10]
 

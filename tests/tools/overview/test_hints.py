@@ -48,7 +48,7 @@ def test_printed_hints_run_in_the_same_database(server, second, queue):
         assert (done.returncode in (0, 3), done.stderr) == (True, ""), line
         assert f"--url redis://ann@{HOST}:{server.port}/2" in line
         if "--dry-run" in words:
-            assert done.stdout.startswith("1 dead letter")
+            assert "1 dead letter: nothing was changed" in done.stdout
         printed += done.stdout
     for command in ("explain", "dead list", "dead show", "dead redrive"):
         assert any(line.startswith(command) for line in seen)

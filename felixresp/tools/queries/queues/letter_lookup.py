@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from felixresp.client.round_trips import RoundTrips
-from felixresp.engine.partitions import queue_of
+from felixresp.job_format import queue_of
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.finding import AmbiguousID, find_by_own_id, is_entry_id
 from felixresp.tools.queries.jobs import Job

@@ -6,8 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from felixresp.client.errors import ReplyError
-from felixresp.engine.partitions import queue_of
-from felixresp.job_format import GROUP
+from felixresp.job_format import GROUP, queue_of
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.queries.bulk.action import Action
 from felixresp.tools.queries.bulk.dead_letters import LetterSelection

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named, read_map
-from felixresp.engine.partitions import queue_of
+from felixresp.job_format import queue_of
 from felixresp.tools.display.escaping import whole_characters
 from felixresp.tools.display.explanations import entry_state, long_reasons
 from felixresp.tools.display.steps import unreadable

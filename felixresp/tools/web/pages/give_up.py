@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
-from felixresp.engine.partitions import queue_of
+from felixresp.job_format import queue_of
 from felixresp.log import log_line
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.queries.changing import JobChange
