@@ -17,8 +17,9 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.connecting import Address, count_standbys
 from tests.storage.postgresql.harness import PostgresHarness, on_link
+from tests.support import fork_server
 from tests.support.postgresql import ALONE, Postgres
-from tests.support.server_process import DidNotStart, ServerProcess
+from tests.support.server_process import DidNotStart, ServerProcess, free_port
 
 ALLOWED = "fsync", "full_page_writes", "synchronous_commit", "synchronous_standby_names"
 
@@ -69,6 +70,14 @@ def test_without_a_synchronous_standby_the_name_allows_it(database: str) -> None
         "set synchronous_standby_names,"
         " or allow it with --store-allow synchronous_standby_names"
     )
+
+
+def test_a_refused_first_start_reports_no_outage(database):
+    done = fork_server.run("--store", database, "--port", str(free_port()))
+
+    assert done.returncode == 1
+    assert "--store-allow synchronous_standby_names" in done.stdout + done.stderr
+    assert "does not answer" not in done.stdout + done.stderr
 
 
 def test_commits_are_synchronous_whatever_the_server_is_set_to(
