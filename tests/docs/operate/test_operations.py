@@ -104,7 +104,7 @@ def test_the_service_starts_with_flags_that_exist() -> None:
         "Dockerfile",
         "compose.yaml",
         "docs/install.md",
-        "docs/operate/monitoring.md",
+        "docs/operate/high-availability.md",
         "docs/operate/security.md",
         "docs/reference/operations/tools.md",
     ],

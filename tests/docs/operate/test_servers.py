@@ -184,6 +184,16 @@ def test_a_standby_takes_over_with_the_job_and_the_settings(tmp_path, database):
     assert query(database, *STANDBYS.blocks("sql", "Monitoring")) == [(0,)]
 
 
+@pytest.mark.slow
+def test_the_flags_for_a_managed_postgresql_start_a_server(tmp_path, database):
+    _, start = STANDBYS.blocks("sh", "Managed PostgreSQL")
+    start = re.sub(r"postgresql:[^']+", database, start).replace("0.0.0.0", HOST)
+    _, *words = split(start)[-1]
+
+    with ServerProcess.start(tmp_path, *words) as server:
+        assert ask(server, "XADD mail 1-0 to ann", password="SECRET") == "1-0"
+
+
 @needs("bash", "pg_dump", "psql")
 @pytest.mark.slow
 def test_data_moves_into_postgresql_and_through_a_dump(tmp_path, postgres, database):

@@ -28,12 +28,9 @@ from tests.tools.web.reader import Reader
 
 COMMANDS = Page("operate/command-line.md")
 DASHBOARD = Page("operate/dashboard.md")
-FINDING = Page("operate/finding.md")
-MANY = Page("operate/many-jobs.md")
 MONITORING = Page("operate/monitoring.md")
 OPERATIONS = Page("operate/operations.md")
 REPAIR = Page("operate/repair.md")
-STATISTICS = Page("operate/task-statistics.md")
 EXPORTS = """
 import asyncio
 from felixresp.tasks import App
@@ -67,11 +64,11 @@ def test_looking_at_a_queue(shop, shell):
     assert shell.status == 3
     shell.check(COMMANDS, "Find out what holds a queue up")
     shell.check(COMMANDS, "Find failed jobs")
-    shell.check(COMMANDS, "Browse and change jobs")
+    shell.check(COMMANDS, "List a queue's jobs")
     shell.check(COMMANDS, "Search for a job")
-    shell.check(FINDING, "Find a job by its ID")
-    shell.check(FINDING, "See what each worker is running")
-    for printed in shell.look_at_each(FINDING, "See what each worker is running"):
+    shell.check(COMMANDS, "Find a job by its ID")
+    shell.check(COMMANDS, "See what each worker is running")
+    for printed in shell.look_at_each(COMMANDS, "See what each worker is running"):
         assert "eve@example.com" in printed
 
 
@@ -128,21 +125,20 @@ def test_the_script_counts_dead_letters(shop, shell):
 def test_the_statistics_name_the_failing_tasks(shop, shell):
     shop.outage()
 
-    shell.check(STATISTICS, "Find out which task is failing")
-    shell.check(STATISTICS, "Check a task after a deploy")
-    for heading in ("Find out why jobs are late", "Find failing jobs after a restart"):
-        assert all(
-            "shop.send" in text for text in shell.look_at_each(STATISTICS, heading)
-        )
+    shell.check(COMMANDS, "Find out which task is failing")
+    shell.check(COMMANDS, "Check a task after a deploy")
+    for printed in shell.look_at_each(COMMANDS, "Find out why jobs are late"):
+        assert "shop.send" in printed
+    assert "shop.send" in shell.look("felixresp queues --sort retrying")
 
 
 def test_changing_many_jobs(shop, shell):
     shop.outage()
 
-    shell.check(MANY, "See what is failing")
-    shell.check(MANY, "Retry jobs after an outage")
+    shell.check(COMMANDS, "Find retrying jobs")
+    shell.check(COMMANDS, "Retry jobs after an outage")
     assert (shop.count("retrying"), shop.count("waiting")) == (5, 40)
-    shell.check(MANY, "Set failing jobs aside")
+    shell.check(COMMANDS, "Set failing jobs aside")
     assert (shop.count("dead"), shop.count("waiting")) == (4, 41)
     assert "FAILED" in shop.redis.get("{mail}:result:mail-buyer2")
 
@@ -155,7 +151,7 @@ def test_cancelling_a_flood_spares_other_jobs(shop, shell):
     flood.execute()
     other = shop.mail("ann")
 
-    shell.check(MANY, "Cancel a flood")
+    shell.check(COMMANDS, "Cancel a flood")
 
     assert [entry for entry, _ in shop.redis.xrange("mail")] == [other]
 
@@ -164,7 +160,7 @@ def test_cancelling_in_every_state(shop, shell):
     shop.every_state()
     shop.mail("hal", run_after="+3600000")
 
-    shell.look_at_each(MANY, "Cancel a task's jobs in every state")
+    shell.look_at_each(COMMANDS, "Cancel a task's jobs in every state")
 
     left = shell.run("felixresp jobs list mail --task shop.send --json").splitlines()
     assert {json.loads(job)["state"] for job in left} == {"running", "dead"}
@@ -175,7 +171,7 @@ def test_a_cancelled_job_is_listed_while_it_runs(shop, shell):
     shop.ask(EXPORT)
     shop.ask("XPOLL exports workers web-1 CANCELLABLE")
 
-    shell.check(FINDING, "Cancel a running job")
+    shell.check(COMMANDS, "Cancel a running job")
 
     assert shop.redis.xlen("exports") == 0
     assert "CANCELLED" in shop.redis.get("{exports}:result:export-2030")
@@ -189,7 +185,7 @@ def test_a_kill_ends_the_code(shop, shell, tmp_path):
 
     with closing(Program(command, "log", tmp_path)) as worker:
         assert worker.said(1) == ["started"]
-        shell.check(FINDING, "Kill a job that does not stop")
+        shell.check(COMMANDS, "Kill a job that does not stop")
         assert worker.said(1) == ["ended"]
 
 
@@ -204,8 +200,8 @@ def test_a_cron_run_that_died_is_shown_and_repeated(shop, shell):
     reason = "OperationalError: connection refused"
     shop.ask(f"XNACK reports workers FATAL IDS 1 {entry} REASON", reason)
 
-    shell.check(FINDING, "Check your cron schedules")
-    shell.check(FINDING, "Run a schedule now")
+    shell.check(COMMANDS, "Check your cron schedules")
+    shell.check(COMMANDS, "Run a schedule now")
 
     assert shop.count("waiting", "reports") == 1
 
