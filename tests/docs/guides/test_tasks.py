@@ -314,8 +314,8 @@ def test_a_full_queue_refuses_jobs(shop):
     assert shop.outcomes() == ["done"]
 
 
-def test_the_server_takes_the_references_queue_settings(shop):
-    examples = re.findall(r"(?m)^\| `(\w+=.*?)`", Page("reference/jobs/tasks.md").text)
+def test_the_server_takes_the_other_limits(shop):
+    examples = re.findall(r"(?m)^\| `(\w+=.*?)`", PAGE.text)
     exec(f"app.configure_queue('mail', {', '.join(examples)})", vars(shop))
     shop.app.set_up("mail")
 
