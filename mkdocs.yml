@@ -65,7 +65,7 @@ validation:
   anchors: warn
 
 nav:
-  - Contents: README.md
+  - Home: README.md
   - Start:
       - tutorial.md
       - install.md
@@ -74,6 +74,11 @@ nav:
       - known-limits.md
   - Guides:
       - guides/README.md
+      - Redis Streams:
+          - guides/from-redis.md
+          - guides/streams.md
+          - guides/streams-in-python.md
+          - guides/recipes.md
       - Python tasks:
           - guides/tasks.md
           - guides/workflows.md
@@ -83,11 +88,6 @@ nav:
           - guides/deploys.md
           - guides/outbox.md
           - guides/django-and-taskiq.md
-      - Redis Streams:
-          - guides/from-redis.md
-          - guides/streams.md
-          - guides/streams-in-python.md
-          - guides/recipes.md
       - Celery and other frameworks:
           - guides/frameworks.md
           - guides/celery.md
@@ -99,9 +99,6 @@ nav:
       - operate/operations.md
       - operate/command-line.md
       - operate/dashboard.md
-      - operate/many-jobs.md
-      - operate/finding.md
-      - operate/task-statistics.md
       - operate/monitoring.md
       - operate/backup.md
       - operate/repair.md
@@ -111,16 +108,6 @@ nav:
       - operate/scaling-out.md
       - operate/kubernetes.md
   - Reference:
-      - Python API:
-          - reference/python/README.md
-          - reference/python/app.md
-          - reference/python/task.md
-          - reference/python/job.md
-          - reference/python/context.md
-          - reference/python/errors.md
-          - reference/python/testing.md
-          - reference/python/worker.md
-          - reference/python/integrations.md
       - Commands:
           - reference/commands/README.md
           - reference/commands/consuming.md
@@ -132,15 +119,21 @@ nav:
           - reference/commands/administration.md
           - reference/commands/collections.md
           - reference/commands/scripts.md
+      - Python API:
+          - reference/python/README.md
+          - reference/python/app.md
+          - reference/python/task.md
+          - reference/python/job.md
+          - reference/python/context.md
+          - reference/python/errors.md
+          - reference/python/testing.md
+          - reference/python/worker.md
+          - reference/python/integrations.md
       - Jobs in detail:
-          - reference/jobs/tasks.md
+          - reference/jobs/streams.md
           - reference/jobs/workflows.md
           - reference/jobs/workers.md
-          - reference/jobs/outbox.md
-          - reference/jobs/django-and-taskiq.md
           - reference/jobs/celery.md
-          - reference/jobs/frameworks.md
-          - reference/jobs/streams.md
       - Operations in detail:
           - reference/operations/tools.md
           - reference/operations/metrics.md

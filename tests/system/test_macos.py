@@ -58,16 +58,20 @@ def mac(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Simulated]:
 
 
 @pytest.mark.slow
-def test_the_tutorial_prints_what_it_says(mac: Simulated) -> None:
-    (session,) = sessions((DOCS / "tutorial.md").read_text())
+@pytest.mark.parametrize(("part", "children"), [(0, 1), (1, 2)])
+def test_the_tutorial_prints_what_it_says(
+    mac: Simulated, part: int, children: int
+) -> None:
+    session = sessions((DOCS / "tutorial.md").read_text())[part]
 
     with Stage(mac.directory, session.files) as stage:
         for step in session.steps:
             assert stage.run(step) == step.shown, step.command
 
-    programs = [s for s in session.steps if not s.command.startswith("echo")]
-    # The worker and the fixture start a process each.
-    assert len(mac.noted("started")) >= len(programs) + 2
+    pythons = "felixresp", "python", "pytest"
+    programs = [s for s in session.steps if s.command.startswith(pythons)]
+    # crash.py, the task worker and the fixture start a process each.
+    assert len(mac.noted("started")) >= len(programs) + children
 
 
 @pytest.mark.slow
