@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from itertools import count
 
 import pytest
@@ -14,7 +15,8 @@ from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client
 from tests.support.replies import as_dict
 
-DAILY = "0 3 1 1 *"
+_FAR_MONTH = (time.gmtime().tm_mon + 5) % 12 + 1  # So no run falls due in a test.
+YEARLY = f"0 3 1 {_FAR_MONTH} *"
 
 
 def declare(url, *crons, key=None, **options):
@@ -22,7 +24,7 @@ def declare(url, *crons, key=None, **options):
     app = App(url)
     app.configure_queue("mail", **options)
     for name in crons:
-        app.cron(DAILY, name=name, queue="mail", key=key)(lambda: None)
+        app.cron(YEARLY, name=name, queue="mail", key=key)(lambda: None)
     return app
 
 

@@ -10,7 +10,7 @@ from redis.exceptions import TryAgainError
 from felixresp.tasks.deploy.batching import Batcher, Batchers
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker import consumer
-from tests.tasks.deploy.conftest import DAILY
+from tests.tasks.deploy.conftest import YEARLY
 
 QUEUES = 20
 
@@ -48,7 +48,7 @@ class RecordingClient:
 def test_idle_queues_share_few_requests(app):
     for name in map(str, range(QUEUES)):
         app.configure_queue(name, rate="10 1000")
-        app.cron(DAILY, name=name, queue=name)(lambda: None)
+        app.cron(YEARLY, name=name, queue=name)(lambda: None)
     client, seconds = RecordingClient(app.server), 4
 
     async def idle():
