@@ -112,7 +112,7 @@ def test_a_list_is_shown(shop, shell):
 @needs("jq")
 def test_the_script_counts_dead_letters(shop, shell):
     shop.every_state()
-    line = COMMANDS.blocks("sh", "Use the commands in scripts")[1]
+    line = COMMANDS.blocks("sh", "Use the commands in scripts")[0]
     command, _, rest = line.partition(" | ")
 
     counts = subprocess.check_output(
