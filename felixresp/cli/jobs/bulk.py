@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import sys
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -11,10 +12,9 @@ from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.admin.dead_filters import server_time
 from felixresp.cli.admin.dead_tables import reason_lines
 from felixresp.cli.admin.queue_argument import queue_name
+from felixresp.cli.failures import warn
 from felixresp.cli.jobs.listing import job_table
-from felixresp.cli.jobs.redriving import (
-    OrphanNotes,
-)
+from felixresp.cli.jobs.redriving import OrphanNotes
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
 from felixresp.tools.display import bulk
@@ -77,6 +77,10 @@ def _perform(server: Client, action: Action) -> None:
                 action.lose(str(error))
             terminal.show_progress(f"{number(action.done + action.gone)} of {total}")
     terminal.show_progress("")
+    if (
+        action.is_stopped and not sys.stdout.isatty()
+    ):  # Ctrl-C ends a pipe's reader too.
+        warn(f"stopped: {bulk.outcome(action)}")
 
 
 @contextmanager
@@ -89,7 +93,8 @@ def _stopping(action: Action) -> Iterator[None]:
         for signum, handler in before.items():
             signal.signal(signum, handler)
 
-    def stop(*_: object) -> None:
+    def stop(signum: int, _frame: object) -> None:
+        action.stop_signal = signum
         action.is_stopped = True
         restore()
 

@@ -10,9 +10,7 @@ from contextlib import suppress
 from felixresp.cli.failures import warn
 from felixresp.cli.jobs.bulk import confirm_and_perform, json_result, print_result
 from felixresp.cli.jobs.filters import add_filters, read_filter
-from felixresp.cli.jobs.redriving import (
-    read_restart,
-)
+from felixresp.cli.jobs.redriving import read_restart
 from felixresp.cli.jobs.summary import complete
 from felixresp.cli.output.json_text import json_line
 from felixresp.client.errors import FatalError, ReplyError

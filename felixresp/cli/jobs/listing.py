@@ -166,7 +166,12 @@ def job_table(
         Column("Job", is_name=True),
     ]
     rows = [
-        [printable(job.id), job.state, progress(job, now), content(job.fields)]
+        [
+            printable(job.id),
+            job.state,
+            progress(job, now),
+            content(job.fields) if job.fields else "(deleted or not readable)",
+        ]
         for job in jobs
     ]
     if any(job.key != queue_of(job.key) for job in jobs):

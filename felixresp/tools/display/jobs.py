@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.explanations import entry_time
-from felixresp.tools.display.formatting import age, due
+from felixresp.tools.display.formatting import age, due, timestamp
 from felixresp.tools.display.scheduling import preview
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.jobs import Fields, Job
@@ -78,6 +78,9 @@ def progress(job: Job, now: int) -> str:
         return f"at most until {due(job.until, now)}"
     if job.state in ("running", "cancelling"):
         return f"for {age(now - job.since)} on {printable(job.consumer)}"
+    if job.state == "dead" and job.since:
+        worker = f" on {printable(job.consumer)}" if job.consumer else ""
+        return f"failed {timestamp(job.since, now)}{worker}, attempt {job.attempts}"
     time = entry_time(job.id, now)
     return f"enqueued {time}" if time != printable(job.id) else "time unknown"
 

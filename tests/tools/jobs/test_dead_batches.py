@@ -20,7 +20,7 @@ each_way = pytest.mark.parametrize("which", ["--reason down", "--text resize"])
 @pytest.fixture(autouse=True)
 def ids(redis, monkeypatch):
     """Each partition has 5 dead letters, which are changed 2 at a time."""
-    monkeypatch.setattr(action, "PAGE", 2)
+    monkeypatch.setattr(action, "_UNLISTED_BATCH_MIN", 2)
     monkeypatch.setattr(dead_letters, "PAGE", 2)
     return {key: bury(redis, key, "senders", ["down"] * 5) for key in KEYS}
 
@@ -52,13 +52,16 @@ def dead(redis):
 def test_ctrl_c_ends_after_the_batch(
     call, redis, request, after_first_batch, change, which
 ):
-    before = signal.signal(signal.SIGINT, lambda *_: None)  # It may be ignored.
+    passed_on = []
+    before = signal.signal(signal.SIGINT, lambda number, _: passed_on.append(number))
     request.addfinalizer(lambda: signal.signal(signal.SIGINT, before))
     after_first_batch(lambda _: signal.raise_signal(signal.SIGINT))
 
     text = call(f"dead {change} mail {which} --yes", status=1)
 
-    assert text.startswith("2 of 10 ")
+    assert passed_on == [signal.SIGINT]
+    assert text.startswith("2 ")
+    assert "felixresp: stopped: 2 " in text
     assert "8 were not changed: the action was stopped" in text
     assert len(dead(redis)) == 8
     rest = json.loads(call(f"dead {change} mail {which} --yes --json"))
@@ -116,7 +119,16 @@ def test_what_another_removes_meanwhile_is_no_failure(
 
     text = call(f"dead redrive mail {which} --yes")
 
-    assert text == "7 of 10 redriven.\n3 were no longer dead.\n"
+    assert text == "7 redriven.\n3 were no longer dead.\n"
+
+
+def test_the_preview_tells_of_the_failure_and_of_a_deleted_entry(call, redis, ids):
+    id_ = ids[KEYS[0]][0]
+    redis.xdel(KEYS[0], id_)
+
+    text = call(f"dead discard {KEYS[0]} senders {id_} --dry-run")
+
+    assert "on w1, attempt 1  (deleted or not readable)" in text
 
 
 def test_the_searches_of_a_stream_are_bounded(call, redis):

@@ -101,7 +101,7 @@ def test_chosen_ones_are_put_back_and_no_other(
     assert left(redis) == 28
     assert ids[0] not in done.links
     again = reader.send(question.forms["do"])
-    assert "0 of 2 queued for retry. 2 were no longer dead." in again.text
+    assert "0 queued for retry. 2 were no longer dead." in again.text
 
 
 def test_all_that_match_are_discarded(

@@ -11,7 +11,6 @@ from felixresp.client.waking import wake_parents
 from felixresp.tools.queries.bulk.dead_letters import xdlq
 from felixresp.tools.queries.bulk.survey import Batch, Selection
 from felixresp.tools.queries.ending import Ended, Ending
-from felixresp.tools.queries.queues.letters import PAGE
 from felixresp.tools.queries.queues.restart import Restart, redrive
 
 STATES = "retrying", "scheduled"  # Every change applies to these.
@@ -27,6 +26,7 @@ CHANGES = {"run": "runmany", "cancel": "cancelmany", "dead-letter": "deadletter"
 _IN_DOUBT = "may have run"  # In a router's error.
 # For each batch of unlisted dead letters, the server searches from the lowest ID again.
 _SEARCHES_MAX = 20
+_UNLISTED_BATCH_MIN = 5000
 
 
 class Action:
@@ -48,6 +48,7 @@ class Action:
         self.errors: dict[bytes, str] = {}  # By key.
         self.ending = Ending()
         self.is_stopped = False
+        self.stop_signal = 0  # The signal that has stopped it, if any.
         self._key = b""
         self._unanswered = 0
 
@@ -81,7 +82,7 @@ class Action:
         unlisted = self.selection.unlisted
         searches = 1 if self.selection.filter.reads_entries else _SEARCHES_MAX
         for key in unlisted:
-            size = max(PAGE, ceil(unlisted[key] / searches))
+            size = max(_UNLISTED_BATCH_MIN, ceil(unlisted[key] / searches))
             while unlisted[key] and self.left and self._goes_on(key):
                 yield self._step(key, self._change_unlisted(key, size))
         if not (self.errors or self.is_stopped):  # Fewer matched than were counted.

@@ -51,5 +51,12 @@ def as_job(letter: Letter) -> RoundTrips[Job]:
         for _, words in found.get(letter.stream, ()):
             fields = list(zip(words[::2], words[1::2], strict=True))
     return Job(
-        letter.id, "dead", reason=letter.reason, fields=fields, key=letter.stream
+        letter.id,
+        "dead",
+        attempts=letter.attempts,
+        consumer=letter.last_consumer,
+        since=letter.dead_at,
+        reason=letter.reason,
+        fields=fields,
+        key=letter.stream,
     )
