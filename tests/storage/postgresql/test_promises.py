@@ -11,6 +11,7 @@ from typing import Any
 
 import asyncpg
 import pytest
+from redis import Redis
 
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
@@ -78,6 +79,20 @@ def test_a_refused_first_start_reports_no_outage(database):
     assert done.returncode == 1
     assert "--store-allow synchronous_standby_names" in done.stdout + done.stderr
     assert "does not answer" not in done.stdout + done.stderr
+
+
+@pytest.mark.slow
+def test_only_given_settings_count_as_chosen(database, tmp_path):
+    """Otherwise the advice for leases would leave out durable claims."""
+    store = f"--store={database}", f"--store-allow={' '.join(ALONE)}"
+    with (
+        ServerProcess.start(tmp_path, *store, "--group-max-attempts=5") as server,
+        Redis.from_url(server.url, protocol=3, decode_responses=True) as client,
+    ):
+        client.xgroup_create("jobs", "workers", mkstream=True)
+        described = client.execute_command("XGROUP DESCRIBE", "jobs", "workers")
+
+    assert described["chosen-settings"] == ["max-attempts"]
 
 
 def test_commits_are_synchronous_whatever_the_server_is_set_to(
