@@ -42,7 +42,7 @@ _URL = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 _MISTYPED = (
     "the URL of the store cannot be read; write"
     " postgresql://USER:PASSWORD@HOST:PORT/DATABASE?NAME=VALUE&NAME=VALUE, and in a"
-    " password, write @ as %40, / as %2F, ? as %3F and # as %23"
+    " password, write @ as %40, / as %2F, ? as %3F, # as %23 and % as %25"
 )
 
 

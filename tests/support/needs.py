@@ -29,6 +29,7 @@ REFERENCE_REDIS = f"redis-server {servers.AUTHORITY}"
 _PACKAGES = {
     "cc": "gcc libc6-dev",
     "chromedriver": "chromium-driver",
+    "flock": "util-linux",
     "gcc": "gcc libc6-dev",
     "initdb": "postgresql",
     "mariadbd": "mariadb-server-core",

@@ -32,7 +32,7 @@ FIRST, SWITCH, BACK = (
 WORKERS, PRODUCERS = 3, 2
 ENOUGH = 50  # So many jobs are to be done before and after each switch.
 
-pytestmark = needs("redis-server", "redis-cli")
+pytestmark = needs("redis-server", "redis-cli", "flock")
 
 
 class Workload:
@@ -111,11 +111,11 @@ class Operator:
         self._started: dict[str, ServerProcess] = {}
 
     def run(self, block: str) -> None:
+        data = self._directory / "felixresp"
         for line in block.splitlines():
             words = re.sub("6379|6380", lambda found: self._ports[found[0]], line)
-            command = shlex.split(words)
+            command = shlex.split(words.replace("/var/lib/felixresp", str(data)))
             if command[:2] == ["felixresp", "--port"]:
-                data = self._directory / "felixresp"
                 data.mkdir(exist_ok=True)
                 server = ServerProcess.start(data, *command[5:-1], port=int(command[2]))
                 self._started[command[2]] = self._stack.enter_context(server)

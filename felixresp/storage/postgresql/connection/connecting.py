@@ -96,7 +96,7 @@ _SETTINGS = "select name, current_setting(name) from unnest($1::text[]) as name"
 _PLACE = re.compile(r"[^:]+://(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?")
 # Splits a URL around its list of hosts.
 _HOSTS = re.compile(r"([^:]+://(?:[^@/?#]*@)?)([^@/?#]*)(.*)", re.DOTALL)
-_ESCAPES = "in a password, write @ as %40, / as %2F and : as %3A"
+_ESCAPES = "in a password, write @ as %40, / as %2F, : as %3A and % as %25"
 _COUNT = re.compile(r"\s*(?:(?:any|first)\s+)?(\d+)\s*\(", re.IGNORECASE)
 
 
