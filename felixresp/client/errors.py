@@ -7,3 +7,7 @@ class FatalError(Exception):
 
 class ReplyError(Exception):
     """An error reply from the server. A pipeline returns it in place of the reply."""
+
+
+def lacks_permission(error: object) -> bool:
+    return "no permissions" in str(error).lower()  # redis-py drops the NOPERM.

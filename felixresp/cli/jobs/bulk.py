@@ -77,9 +77,8 @@ def _perform(server: Client, action: Action) -> None:
                 action.lose(str(error))
             terminal.show_progress(f"{number(action.done + action.gone)} of {total}")
     terminal.show_progress("")
-    if (
-        action.is_stopped and not sys.stdout.isatty()
-    ):  # Ctrl-C ends a pipe's reader too.
+    # Ctrl-C ends a pipe's reader too.
+    if action.is_stopped and not sys.stdout.isatty():
         warn(f"stopped: {bulk.outcome(action)}")
 
 

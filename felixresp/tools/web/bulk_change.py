@@ -7,7 +7,7 @@ from felixresp.tools.queries.bulk.action import Action
 from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.web.backend import REPLY_S, Backend, SignedOut, Unreachable
 from felixresp.tools.web.question import Example
-from felixresp.tools.web.refusals import advice
+from felixresp.tools.web.refusals import advice, error_text
 from felixresp.tools.web.visit import Flash
 
 
@@ -21,7 +21,7 @@ async def perform(server: Backend, action: Action, timeout_s: float = REPLY_S) -
         try:
             await server.run(step, timeout_s)
         except (SignedOut, Unreachable) as error:
-            action.lose(str(error) or "the server did not reply")
+            action.lose(error_text(error))
 
 
 def result(action: Action, user: str) -> Flash:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from felixresp.client.errors import ReplyError
+from felixresp.client.errors import ReplyError, lacks_permission
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.visit import Flash, Message, Visit
 
@@ -19,12 +19,16 @@ def read_only(visit: Visit, permission: str) -> Message:
 
 
 def refusal(title: str, user: str, error: ReplyError | Unreachable) -> Flash:
-    code = str(error) or "the server did not reply"
+    code = error_text(error)
     return Flash(title, advice(user, code), code, is_bad=True)
 
 
+def error_text(error: Exception) -> str:
+    return str(error) or "the server did not reply"  # A timeout has no text.
+
+
 def advice(user: str, error: str) -> str:
-    if "no permissions" in error.lower():  # redis-py drops the NOPERM.
+    if lacks_permission(error):
         return f"User {user or 'default'} lacks the permission for this."
     if error.startswith("MISCONF"):
         return "The server's disk is full. Writes are refused until space is freed."

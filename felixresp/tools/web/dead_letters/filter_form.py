@@ -34,7 +34,7 @@ def has_unusable_filter(visit: Visit) -> bool:
     }
     usable |= {name: visit.number(name) > 0 for name in ("since", "until")}
     for name, choices in (("cause", CAUSES), ("age", AGES)):
-        usable[name] = visit.text(name) != "" and visit.text(name) in choices
+        usable[name] = bool(_choice(visit, name, choices))
     return not all(usable.get(name, True) for name in visit.values)
 
 

@@ -28,7 +28,7 @@ from felixresp.tools.web.pages.jobs import (
     view_queue,
 )
 from felixresp.tools.web.question import Example, Link, Question
-from felixresp.tools.web.refusals import read_only
+from felixresp.tools.web.refusals import error_text, read_only
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 WAIT_S = 2.0  # Then a request is answered with the progress.
@@ -71,7 +71,7 @@ class _Plan:
                 await server.run(selection.step())
             self.examples = await bulk_change.read_examples(server, selection)
         except (ReplyError, SignedOut, Unreachable) as error:
-            self.error = bulk.explained(str(error) or "the server did not reply")
+            self.error = bulk.explained(error_text(error))
 
 
 async def select(visit: Visit) -> Redirect | Message:
