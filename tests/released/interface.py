@@ -38,6 +38,16 @@ _ROUTES = (
     *("", "live", "metrics", "sign-in", "workers", "cron", "tasks", "search?text=a"),
     *("queue?key=s", "jobs?key=s", "dead?key=s&group=g", "enqueue?key=s"),
 )
+_TASK_OPTIONS = {
+    "backoff": [1],
+    "failed_steps": ["final", "retry"],
+    "give_up_on": [()],
+    "max_attempts": [1],
+    "priority": [1],
+    "queue": ["q"],
+    "result_ttl": [1],
+    "timeout": [1],
+}
 # The reference of the Python API, by module. A class stands for its methods too.
 _REFERENCE = {
     "celery": "configure",
@@ -77,7 +87,9 @@ def interface(directory: Path) -> set[str]:
             *_keys("json jobs-list", _json_lines(call, "jobs", "list", "s")),
             *_keys("json workers", call.json("workers")),
             *_json_of_tasks(client, call),
+            *_mode_redis(client, call),
             *_web(server),
+            *_task_options(),
             *_python(),
             *_reference(),
         }
@@ -124,6 +136,20 @@ def _json_of_tasks(client: redis.Redis, call: Calls) -> Iterator[str]:
         yield from _keys(f"json {tool.replace(' ', '-')}", lines)
 
 
+def _mode_redis(client: redis.Redis, call: Calls) -> Iterator[str]:
+    """Only such a group has measurements and advice."""
+    ask = client.execute_command
+    ask("XADD moving 1-0 a 1")
+    ask("XGROUP CREATE moving g 0")
+    ask("XGROUP CONFIG SET moving g mode redis")
+    ask("XREADGROUP GROUP g c STREAMS moving >")
+    ask("XACK moving g 1-0")
+    yield from _keys("json explain-mode-redis", call.json("explain", "moving"))
+    told = ask("XGROUP DESCRIBE moving g")
+    for name in (*told, *(f"measured.{name}" for name in told["measured"])):
+        yield f"reply xgroup|describe {name}"
+
+
 def _keys(place: str, value: Any) -> Iterator[str]:
     if isinstance(value, list):
         for item in value:
@@ -143,6 +169,14 @@ def _web(server: ServerProcess) -> Iterator[str]:
             yield f"route /{route}"
             for name in re.findall(r"^# TYPE (felixresp\S+)", text, re.M):
                 yield f"metric {name}"
+
+
+def _task_options() -> Iterator[str]:
+    """Raises if a task refuses one."""
+    for name, values in _TASK_OPTIONS.items():
+        for value in values:
+            tasks.App().task(name="t", **{name: value})(lambda: None)
+            yield f"task-option {name}={value!r}"
 
 
 def _reference() -> Iterator[str]:

@@ -146,3 +146,50 @@ def hang(n: int) -> None:
 def code() -> None:
     """A row that has grown too old in the outbox."""
     note("a stale code")
+
+
+# --- Since 0.6.0.
+
+
+@app.task(failed_steps="retry")
+def patient() -> None:
+    """Suspended after a failure that is not stored, so it charges again."""
+    job = current_job()
+    try:
+        job.step("charge", charge, "patient")
+    except Declined:
+        job.step("alert", note, "patient alerts")
+    job.wait_for("go", bool, timeout=YEAR)
+    note("patient ends")
+
+
+@app.task
+def again() -> None:
+    """Suspended after a step that succeeded when it was called again."""
+    job = current_job()
+    try:
+        job.step("charge", charge, "again")
+    except Declined:
+        job.step("charge", note, "again pays")
+    job.wait_for("go", bool, timeout=YEAR)
+    note("again ends")
+
+
+@app.task
+def detour() -> None:
+    """Suspended on its second path: the first ran the step "look", and raised Retry."""
+    job = current_job()
+    job.step("fetch", note, "detour fetches")
+    job.wait_for("go", bool, timeout=YEAR)
+    note("detour ends")
+
+
+@app.task(max_attempts=1)
+def advised() -> None:
+    """A dead letter with a stored failure, which its handler had raised again."""
+    job = current_job()
+    try:
+        job.step("charge", charge, "advised")
+    except Declined:
+        job.step("release", note, "advised releases")
+        note("advised ends")

@@ -16,6 +16,7 @@ from tests.support.wire import Refused, Wire
 _SCRIPT = b"return redis.call('LLEN', KEYS[1])"
 _LENGTHS = {"hash": "HLEN", "list": "LLEN", "set": "SCARD", "zset": "ZCARD"}
 _POLL_OF_LANES = "XREADGROUP GROUP lanes erin COUNT 9 STREAMS keyed >"
+_PARTS = "saved", "journaled"  # In a checkpoint, and only in the journal.
 # How the lines of `deliveries` begin.
 DELIVERIES = _POLL_OF_LANES, "saved-", "journaled-", "rated "
 
@@ -35,6 +36,11 @@ def state(wire: Wire, release: Path) -> Iterator[str]:
         yield from _scripts_and_schedules(wire)
     for key in ("visitors-few", "visitors-many"):  # Since 0.4.0.
         yield from ask(wire, f"PFCOUNT {key}")
+    for part in _PARTS:
+        if wire.call("EXISTS", f"{part}-alike"):  # Since 0.6.0.
+            yield from ask(wire, f"XEXPLAIN {part}-alike g 1-0")
+            told = as_dict(wire.call("XGROUP", "DESCRIBE", f"{part}-reset", "g"))
+            yield f"{part}-reset has chosen {sorted(told[b'chosen-settings'])}"
     for command in _commands():
         yield from ask(wire, command)
 
@@ -42,13 +48,16 @@ def state(wire: Wire, release: Path) -> Iterator[str]:
 def deliveries(wire: Wire) -> Iterator[str]:
     """What shows only in polls, trims and acks, which change the data."""
     yield from ask(wire, _POLL_OF_LANES)
-    if wire.call("EXISTS", "rated"):  # Since 0.5.0, as is the rest.
+    if wire.call("EXISTS", "rated"):  # Since 0.5.0.
         for group in ("all", "each"):
             yield f"rated {group} delivers {_poll(wire, 'rated', group)}"
-    for part in ("saved", "journaled"):  # In a checkpoint, and only in the journal.
-        if wire.call("EXISTS", f"{part}-spared"):
+    for part in _PARTS:
+        if wire.call("EXISTS", f"{part}-spared"):  # Since 0.5.0.
             yield from _dead_letters(wire, part)
             yield from _cancelling(wire, f"{part}-cancelling")
+        for key in (f"{part}-redriven", f"{part}-switched"):
+            if wire.call("EXISTS", key):  # Since 0.6.0.
+                yield f"{key} delivers {_poll(wire, key)}"
 
 
 def _dead_letters(wire: Wire, part: str) -> Iterator[str]:

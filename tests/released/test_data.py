@@ -2,7 +2,8 @@
 
 Each release has a folder, which never changes. `clean` was stopped with SIGTERM and
 `killed` with SIGKILL; a dump is the DUMP payload of the key that it is named after.
-`NAME.expected.gz` has the lines of `state.py` for the store NAME.
+`NAME.expected.gz` has the lines of `state.py` for the store NAME. An `interrupted`
+store has none: it is a restore of `running-rates.backup` that died before its end.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from tests.released.state import DELIVERIES, deliveries, state
 from tests.shards.nodes import Node
 from tests.support import fork_server
 from tests.support.needs import find, require
-from tests.support.postgresql import store_flags
-from tests.support.server_process import ServerProcess
+from tests.support.postgresql import ALONE, store_flags
+from tests.support.server_process import DidNotStart, ServerProcess
 from tests.support.wire import Wire, entry_ids, named
 
 HERE = Path(__file__).parent
@@ -31,7 +32,9 @@ STORES = [
     )
     for ending in ("tar.gz", "backup", "sql.gz")
     for path in sorted(HERE.glob(f"*/*.{ending}"))
+    if "interrupted" not in path.name
 ]
+INTERRUPTED = [str(p.relative_to(HERE)) for p in sorted(HERE.glob("*/*interrupted.*"))]
 
 
 def unpack(archive: Path, directory: Path) -> None:
@@ -53,11 +56,15 @@ def install(store: Path, directory: Path, request: pytest.FixtureRequest):
     return store_flags(url)
 
 
+def expected_lines(store: Path) -> list[str]:
+    packed = store.with_name(f"{store.name.split('.')[0]}.expected.gz").read_bytes()
+    return gzip.decompress(packed).decode().splitlines()
+
+
 @pytest.mark.parametrize("name", STORES)
 def test_a_store_opens_whole_twice_and_its_groups_go_on(name, tmp_path, request):
     store = HERE / name
-    packed = store.with_name(f"{store.name.split('.')[0]}.expected.gz").read_bytes()
-    expected = gzip.decompress(packed).decode().splitlines()
+    expected = expected_lines(store)
     flags = install(store, tmp_path, request)
 
     for last in (False, True):  # The second start reads what this release wrote.
@@ -72,6 +79,29 @@ def test_a_store_opens_whole_twice_and_its_groups_go_on(name, tmp_path, request)
                 missing = {each for each in missing if not each.startswith(DELIVERIES)}
             assert missing == set()
             assert server.terminate() == 0, server.lines
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", INTERRUPTED)
+def test_an_interrupted_restore_is_refused_until_it_is_repeated(
+    name, tmp_path, request
+):
+    store = HERE / name
+    backup = store.with_name("running-rates.backup")
+    flags = install(store, tmp_path, request)
+
+    for _ in range(2):  # A refusal leaves the marker.
+        with pytest.raises(DidNotStart, match=r"a restore .* has not finished"):
+            ServerProcess.start(tmp_path, *flags).kill()
+
+    target = [str(tmp_path)]
+    if "postgresql" in name:
+        target = [request.getfixturevalue("database"), "--store-allow", *ALONE]
+    restored = fork_server.run("restore", str(backup), *target)
+    assert restored.returncode == 0, restored.stderr
+    with ServerProcess.start(tmp_path, *flags) as server, Wire(server.port) as wire:
+        found = {*state(wire, store.parent), *deliveries(wire)}
+    assert found >= set(expected_lines(backup))
 
 
 @contextmanager

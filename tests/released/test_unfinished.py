@@ -21,23 +21,41 @@ from tests.support.waiting import until
 
 HERE = Path(__file__).parent
 ARCHIVES = sorted(HERE.glob("*/unfinished.tgz"))
-BEGUN = ["approval began", "total began"]
-FINISHED = ["approved by ann", "celery waited", "mail to bob", "total 30"]
-# Since 0.5.0.
-LATER_BEGUN = [
-    *("saga charges", "saga releases", "parallel charges", "parallel releases"),
-    *("child charges", "double 1", "double 2", "hang 1"),
-]
-LATER_FINISHED = [
-    *("saga ends with 402 no money", "parallel ends", "parent gives up"),
-    *("joined [2, 4] True", "hang 2"),
-]
-SUSPENDED = "saga", "parallel", "parent", "joined"
+# The notes that each release added. An archive has the jobs of those before it too.
+BEGUN = {
+    "0.4.0": ["approval began", "total began"],
+    "0.5.0": [
+        *("saga charges", "saga releases", "parallel charges", "parallel releases"),
+        *("child charges", "double 1", "double 2", "hang 1"),
+    ],
+    "0.6.0": [
+        *("patient charges", "patient alerts", "again charges", "again pays"),
+        *("detour looks", "detour fetches", "advised charges", "advised releases"),
+    ],
+}
+FINISHED = {
+    "0.4.0": ["approved by ann", "celery waited", "mail to bob", "total 30"],
+    "0.5.0": [
+        *("saga ends with 402 no money", "parallel ends", "parent gives up"),
+        *("joined [2, 4] True", "hang 2"),
+    ],
+    "0.6.0": [
+        *("patient charges", "patient ends", "again ends", "detour ends"),
+        "advised ends",
+    ],
+}
+SUSPENDED = "saga", "parallel", "parent", "joined", "patient", "again", "detour"
 STATUSES = {
-    **dict.fromkeys(SUSPENDED, "SUCCESSFUL"),
+    **dict.fromkeys((*SUSPENDED, "advised"), "SUCCESSFUL"),
     "hang": "CANCELLED",
     "code": "FAILED",
 }
+
+
+def up_to(release: str, notes: dict[str, list[str]]) -> list[str]:
+    releases = list(notes)
+    included = releases[: releases.index(release) + 1]
+    return [note for each in included for note in notes[each]]
 
 
 @contextmanager
@@ -62,10 +80,9 @@ def test_unfinished_jobs_finish_and_no_step_runs_twice(archive, tmp_path, monkey
     subprocess.run(["tar", "-xzf", archive, "-C", tmp_path], check=True)
     for name in ("shop.py", "celery_shop.py"):
         shutil.copy(HERE / name, tmp_path)
-    begun, finished, ids = BEGUN, FINISHED, {}
-    if archive.parent.name != "0.4.0":
-        begun, finished = BEGUN + LATER_BEGUN, FINISHED + LATER_FINISHED
-        ids = json.loads((tmp_path / "ids").read_text())
+    release = archive.parent.name
+    begun, finished = up_to(release, BEGUN), up_to(release, FINISHED)
+    ids = {} if release == "0.4.0" else json.loads((tmp_path / "ids").read_text())
     assert notes() == sorted(begun)
 
     with ServerProcess.start(tmp_path / "data") as server, ExitStack() as stack:
@@ -82,13 +99,15 @@ def test_unfinished_jobs_finish_and_no_step_runs_twice(archive, tmp_path, monkey
         if ids:
             redrive = Calls(server.url)("dead", "redrive", "default", "--all", "--yes")
             assert "--include-orphans" in redrive.stdout + redrive.stderr
-            for name in SUSPENDED:
+            for name in ids.keys() & SUSPENDED:
                 job(name).signal("go", True)
         with (
             running(tmp_path, "felixresp", "worker", "shop:app"),
             running(tmp_path, "celery", "-Acelery_shop", "worker", "-Psolo", *ALONE),
         ):
             until(lambda: set(finished) <= set(notes()))
+            if "advised" in ids:  # Its result from before the redrive is finished too.
+                until(lambda: job("advised").status.name != "FAILED")
             until(lambda: all(job(name).is_finished for name in ids))
         for name in ids:
             assert job(name).status.name == STATUSES[name], name

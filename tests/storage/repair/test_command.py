@@ -13,7 +13,7 @@ import lmdb
 import pytest
 
 from felixresp.shard_map import key_slot
-from felixresp.storage.base import Corrupt, StoreError
+from felixresp.storage.base import Corrupt, StoreError, Unfinished
 from felixresp.storage.formats import records
 from felixresp.storage.local.disk import Disk, Lock
 from felixresp.storage.local.repair import files
@@ -86,7 +86,7 @@ def test_a_url_is_refused_without_its_password():
     sorted(
         str(p.relative_to(HERE))
         for p in HERE.glob("*/*.t*gz")
-        if p.stem != "unfinished"
+        if p.name not in ("unfinished.tgz", "interrupted.tar.gz")
     ),
 )
 def test_what_any_release_left_is_intact(tmp_path, name):
@@ -94,6 +94,15 @@ def test_what_any_release_left_is_intact(tmp_path, name):
     before = data_of(tmp_path)
 
     assert repair(tmp_path) == ""
+    assert data_of(tmp_path) == before
+
+
+def test_a_restore_that_a_release_left_unfinished_is_refused(tmp_path):
+    unpack(HERE / "0.6.0/interrupted.tar.gz", tmp_path)
+    before = data_of(tmp_path)
+
+    with pytest.raises(Unfinished):
+        repair(tmp_path)
     assert data_of(tmp_path) == before
 
 
