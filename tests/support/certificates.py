@@ -46,13 +46,22 @@ class Authority:
         return Identity(certificate, key)
 
     def expire(self, identity: Identity) -> None:
-        """Replace the certificate with one that expired yesterday."""
+        """Replace the certificate with one that expired long ago.
+        Before OpenSSL 3.4 only `openssl ca` takes dates."""
         request = identity.key.with_suffix(".csr")
         words = "-key", identity.key, "-subj", "/CN=expired", "-out", request
         run_openssl("req", "-new", *words)
         files = "-in", request, "-out", identity.certificate
-        issuer = "-CA", self.file, "-CAkey", self._key, "-CAcreateserial"
-        run_openssl("x509", "-req", *files, *issuer, "-days", -1)
+        config, issued = self._directory / "ca.cnf", self._directory / "issued"
+        issued.write_text("")
+        config.write_text(
+            f"[ca]\ndefault_ca = ca\ndatabase = {issued}\nrand_serial = yes\n"
+            "default_md = sha256\npolicy = names\n[names]\ncommonName = supplied\n"
+        )
+        setup = "-config", config, "-outdir", self._directory
+        issuer = "-cert", self.file, "-keyfile", self._key
+        dates = "-startdate", "200101000000Z", "-enddate", "200102000000Z"
+        run_openssl("ca", "-batch", "-notext", *setup, *files, *issuer, *dates)
 
     def flags(self, identity: Identity) -> tuple[str, ...]:
         """The TLS flags of a server, except --tls-port."""

@@ -24,6 +24,7 @@ PID_NAMESPACE = "unshare", "--map-root-user", "--pid", "--fork", "--kill-child"
 MOUNT_NAMESPACE = "unshare", "--map-root-user", "--mount"
 NODE_MODULES = "/usr/share/nodejs"  # Debian's.
 REFERENCE_REDIS = f"redis-server {servers.AUTHORITY}"
+OLDER_REDIS = f"redis-server {servers.OLDER}"
 
 # Debian's packages, for programs whose package has another name.
 _PACKAGES = {
@@ -75,6 +76,7 @@ def _can_make_network_namespace() -> bool:
 # Needs that are not simply a program: how to check each, and the remedy.
 _OTHERS: dict[str, tuple[Callable[[], object], str]] = {
     REFERENCE_REDIS: (servers.authority, servers.INSTALL),
+    OLDER_REDIS: (servers.older_server, "apt-get install redis-server, on Debian 12"),
     "Python.h": (
         Path(sysconfig.get_path("include"), "Python.h").exists,
         "apt-get install python3-dev",

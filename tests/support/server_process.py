@@ -98,7 +98,7 @@ class ServerProcess:
         wrapper: Sequence[str] = (),
         program: str = "redis-server",
     ) -> Self:
-        """Debian's redis-server or another, every write synced."""
+        """Every write is synced. The redis-server on the PATH may be of any version."""
         require(program)
         port = port or free_port()
         command = [*wrapper, program, "--port", str(port)]

@@ -17,11 +17,12 @@ from redis import Redis
 from conformance import servers
 from felixresp.cli.copy import command as copying
 from felixresp.cli.output import progress
-from tests.support.needs import REFERENCE_REDIS, require
+from tests.support.needs import OLDER_REDIS, REFERENCE_REDIS, require
 from tests.support.replies import as_dict
 from tests.support.server_process import HOST, ServerProcess, free_port
 
-OLD, NEW, FELIXRESP = "redis", "reference", "felixresp"
+# REDIS is whichever the PATH has. A test that depends on the version takes OLD or NEW.
+REDIS, OLD, NEW, FELIXRESP = "redis", "older", "reference", "felixresp"
 Pair = Callable[[str, str], tuple[ServerProcess, ServerProcess]]
 
 
@@ -35,8 +36,12 @@ def launch(kind: str, directory: Path, *flags: str) -> ServerProcess:
     if kind == FELIXRESP:
         lasting = "--group-visibility-timeout-ms=3600000"  # No claim expires in a test.
         return ServerProcess.start(directory, lasting, *flags)
-    require(REFERENCE_REDIS if kind == NEW else "redis-server")
-    program = str(servers.authority()) if kind == NEW else "redis-server"
+    need, program = {
+        REDIS: ("redis-server", "redis-server"),
+        OLD: (OLDER_REDIS, str(servers.older_server())),
+        NEW: (REFERENCE_REDIS, str(servers.authority())),
+    }[kind]
+    require(need)
     port = free_port()
     place = "--port", str(port), "--bind", HOST, "--dir", str(directory)
     server = ServerProcess(

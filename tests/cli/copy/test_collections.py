@@ -12,6 +12,7 @@ from tests.cli.copy.servers import (
     FELIXRESP,
     NEW,
     OLD,
+    REDIS,
     Copier,
     Raw,
     describe,
@@ -120,7 +121,7 @@ def test_a_field_that_expired_in_the_target_is_no_foreign_change(pair, tmp_path)
 
 
 def test_collections_that_others_changed_are_left(pair, tmp_path):
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     fill(ask, "", 3)
     copy()
@@ -140,7 +141,7 @@ def test_collections_that_others_changed_are_left(pair, tmp_path):
 def test_a_list_of_large_elements_goes_in_bounded_steps_and_resumes(
     pair, tmp_path, monkeypatch
 ):
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy, send, sizes = Copier(tmp_path, source, target), Endpoint.send, []
     Raw(source)("RPUSH", "list", *(b"%0200000d" % number for number in range(60)))
 
@@ -180,7 +181,7 @@ def test_libraries_follow_their_source_and_foreign_ones_stay(kinds, pair, tmp_pa
     assert (copy.status, there("FCALL", "theirs", 0)) == (0, 1)
 
 
-@pytest.mark.parametrize("kind", [OLD, FELIXRESP])
+@pytest.mark.parametrize("kind", [REDIS, FELIXRESP])
 @pytest.mark.slow
 def test_the_scripts_of_felixresp_are_copied(kind, pair, tmp_path):
     source, target = pair(FELIXRESP, kind)

@@ -16,6 +16,7 @@ from tests.cli.copy.servers import (
     FELIXRESP,
     NEW,
     OLD,
+    REDIS,
     Copier,
     Pair,
     Raw,
@@ -86,7 +87,7 @@ def test_any_valid_stream_is_copied(
 def test_pending_entries_that_were_deleted_are_counted(
     pair: Pair, tmp_path: Path
 ) -> None:
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     hand_out(Raw(source), "jobs", "1-0", "2-0")
     Raw(source)("XDEL", "jobs", "1-0")
 
@@ -118,7 +119,7 @@ def test_entries_that_redis_was_given_back_stay_unclaimed(
 def test_a_stream_that_began_anew_with_the_same_ids_is_replaced(
     pair: Pair, tmp_path: Path
 ) -> None:
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy = Copier(tmp_path, source, target)
     for value in ("first", "second"):
         Raw(source)("DEL", "jobs")
@@ -132,7 +133,7 @@ def test_an_entry_that_the_target_refused_leaves_no_gap(
     pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A server that is short of room may take the next entry again."""
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy = Copier(tmp_path, source, target)
     add(Raw(source), "jobs", "1-0", "2-0", "3-0")
     ask_all = Endpoint.ask_all
@@ -156,7 +157,7 @@ def test_an_entry_that_the_target_refused_leaves_no_gap(
 def test_an_entry_that_is_too_large_for_the_target_names_the_setting(
     pair: Pair, tmp_path: Path
 ) -> None:
-    source = pair(OLD, FELIXRESP)[0]
+    source = pair(REDIS, FELIXRESP)[0]
     add(Raw(source), "jobs", "1-0", value=b"x" * 20 * 2**20)
     with launch(FELIXRESP, tmp_path, "--proto-max-bulk-len", "1mb") as target:
         copy = Copier(tmp_path, source, target)
@@ -225,7 +226,9 @@ def test_settings_and_pauses_of_groups_follow_the_source(
             assert new[name] == old[name], change
 
 
-@pytest.mark.parametrize("kind", [pytest.param(OLD, marks=pytest.mark.slow), FELIXRESP])
+@pytest.mark.parametrize(
+    "kind", [pytest.param(REDIS, marks=pytest.mark.slow), FELIXRESP]
+)
 @pytest.mark.parametrize(
     ("side", "rules", "left"),
     [
@@ -260,7 +263,7 @@ def test_a_user_copies_what_its_rights_allow_and_the_rest_is_named(
 def test_without_info_a_server_is_not_replaced_by_itself(
     pair: Pair, tmp_path: Path
 ) -> None:
-    server = pair(OLD, FELIXRESP)[0]
+    server = pair(REDIS, FELIXRESP)[0]
     add(Raw(server), "jobs", "1-0")
     Raw(server)("ACL", "SETUSER", "mover", "reset", "on", ">pw", "~*", "+@all", "-info")
     copy = Copier(tmp_path, server, server)
@@ -276,7 +279,7 @@ def test_databases_named_by_an_option_have_notes_of_their_own(
     pair: Pair, tmp_path: Path
 ) -> None:
     """With the same notes, the second run would delete what the first one copied."""
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy = Copier(tmp_path, source, target)
     for number in (1, 2):
         Raw(source)("SET", number, "value")
@@ -292,10 +295,10 @@ def test_one_node_of_a_cluster_is_copied_only_on_request(
     pair: Pair, tmp_path: Path
 ) -> None:
     """This node has half of the slots, and does not wait for the other half."""
-    target = pair(OLD, FELIXRESP)[1]
+    target = pair(REDIS, FELIXRESP)[1]
     cluster = "--cluster-enabled", "yes", "--cluster-require-full-coverage", "no"
     bus = "--cluster-port", str(free_port())
-    with launch(OLD, tmp_path, *cluster, *bus) as node:
+    with launch(REDIS, tmp_path, *cluster, *bus) as node:
         ask = Raw(node)
         ask("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
         until(lambda: b"cluster_state:ok" in ask("CLUSTER", "INFO"))
@@ -315,8 +318,8 @@ def test_one_node_of_a_cluster_is_copied_only_on_request(
 def test_a_sentinel_is_refused(pair: Pair, tmp_path: Path) -> None:
     file = tmp_path / "sentinel.conf"
     file.touch()
-    with launch(OLD, tmp_path, str(file), "--sentinel") as sentinel:
-        copy = Copier(tmp_path, sentinel, pair(OLD, FELIXRESP)[1])
+    with launch(REDIS, tmp_path, str(file), "--sentinel") as sentinel:
+        copy = Copier(tmp_path, sentinel, pair(REDIS, FELIXRESP)[1])
         copy()
 
     assert "is a Sentinel" in copy.left
@@ -325,7 +328,7 @@ def test_a_sentinel_is_refused(pair: Pair, tmp_path: Path) -> None:
 def test_a_run_that_loses_its_connection_says_how_to_go_on(
     pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy = Copier(tmp_path, source, target)
     add(Raw(source), "jobs", *(f"{number}-0" for number in range(1, 30)))
     send = Endpoint.send

@@ -9,6 +9,7 @@ from tests.cli.copy.servers import (
     FELIXRESP,
     NEW,
     OLD,
+    REDIS,
     Copier,
     Raw,
     add,
@@ -138,7 +139,7 @@ def test_in_steps_the_settings_come_last(pair, tmp_path):
 
 
 def test_the_targets_defaults_apply_after_a_copy_from_redis(pair, tmp_path):
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy, there = Copier(tmp_path, source, target), Raw(target)
     add(Raw(source), "jobs", "1-0", "2-0")
     there("CONFIG", "SET", "stream-max-backlog", 1)

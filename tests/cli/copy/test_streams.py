@@ -19,6 +19,7 @@ from felixresp.cli.copy import stream_copy
 from tests.cli.copy.servers import (
     FELIXRESP,
     OLD,
+    REDIS,
     Copier,
     Pair,
     Raw,
@@ -88,7 +89,7 @@ def go_on(ask: Raw) -> None:
 
 
 @pytest.mark.slow
-@routes((OLD, FELIXRESP), (FELIXRESP, OLD), (FELIXRESP,) * 2, (OLD,) * 2)
+@routes((REDIS, FELIXRESP), (FELIXRESP, REDIS), (FELIXRESP,) * 2, (REDIS,) * 2)
 def test_a_copy_is_as_its_source_and_follows_it(
     kinds: tuple[str, str], pair: Pair, tmp_path: Path
 ) -> None:
@@ -111,7 +112,9 @@ def test_a_copy_is_as_its_source_and_follows_it(
     assert set(again) == {"keys", "entries pending"}
 
 
-@pytest.mark.parametrize("kinds", [(OLD, FELIXRESP), (FELIXRESP, OLD)], ids="-".join)
+@pytest.mark.parametrize(
+    "kinds", [(REDIS, FELIXRESP), (FELIXRESP, REDIS)], ids="-".join
+)
 @pytest.mark.slow
 def test_little_is_asked_of_what_did_not_change(
     kinds: tuple[str, str], pair: Pair, tmp_path: Path
@@ -147,7 +150,7 @@ def test_strings_of_any_length_follow_their_source(
     size: int, pair: Pair, tmp_path: Path
 ) -> None:
     """Also when only the last byte changed, or only when they expire."""
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy = Copier(tmp_path, source, target)
     ask = Raw(source)
     for name in ("same", "value", "expiry", "fleeting"):
@@ -167,7 +170,7 @@ def test_strings_of_any_length_follow_their_source(
 
 
 def test_a_long_run_prints_its_progress(pair: Pair, tmp_path: Path) -> None:
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy = Copier(tmp_path, source, target)
     copy.progress_s = 0
     add(Raw(source), "jobs", "1-0", "2-0")
@@ -181,7 +184,9 @@ def test_a_long_run_prints_its_progress(pair: Pair, tmp_path: Path) -> None:
 def test_a_run_goes_on_where_the_one_before_stopped(
     start: Start, tmp_path: Path
 ) -> None:
-    source, target = start(OLD), start(OLD)
+    """The target must stay full. Redis 8 takes an entry again after refusing some, and
+    a stream with such a gap is copied anew."""
+    source, target = start(REDIS), start(OLD)
     copy = Copier(tmp_path, source, target)
     ask, there = Raw(source), Raw(target)
     add(ask, "jobs", *(f"{number}-0" for number in range(1, 5001)), value="x" * 1000)
@@ -200,7 +205,7 @@ def test_a_run_goes_on_where_the_one_before_stopped(
 
 
 def test_what_the_copy_did_not_write_is_left(pair: Pair, tmp_path: Path) -> None:
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     copy = Copier(tmp_path, source, target)
     ask, there = Raw(source), Raw(target)
     for name in ("string", "stream", "hash", "gone", "same"):
@@ -232,7 +237,7 @@ def test_what_the_copy_did_not_write_is_left(pair: Pair, tmp_path: Path) -> None
 def test_claims_that_lapse_in_the_copy_leave_no_dead_letters(
     start: Start, tmp_path: Path
 ) -> None:
-    source = start(OLD)
+    source = start(REDIS)
     target = start(FELIXRESP, "--group-visibility-timeout-ms", "100")
     copy = Copier(tmp_path, source, target)
     ask, there = Raw(source), Raw(target)
@@ -348,7 +353,7 @@ def test_a_server_that_is_not_there_is_named(
 
 
 def test_hyperloglogs_go_from_redis_and_back(start: Start, tmp_path: Path) -> None:
-    first, ours, last = start(OLD), start(FELIXRESP), start(OLD)
+    first, ours, last = start(REDIS), start(FELIXRESP), start(REDIS)
     there, back = Copier(tmp_path, first, ours), Copier(tmp_path, ours, last)
     for key, size in ("sparse", 100), ("dense", 5000):
         Raw(first)("PFADD", key, *range(size))
@@ -379,7 +384,7 @@ def test_hyperloglogs_go_from_redis_and_back(start: Start, tmp_path: Path) -> No
 def test_it_warns_of_running_jobs_that_may_be_redelivered(
     pair: Pair, tmp_path: Path, settings: str, idle_ms: int, *, is_warned: bool
 ) -> None:
-    source, target = pair(OLD, FELIXRESP)
+    source, target = pair(REDIS, FELIXRESP)
     old, new, copy = Raw(source), Raw(target), Copier(tmp_path, source, target)
     configure = partial(new, "XGROUP", "CONFIG", "SET", "jobs", "workers")
     old("XGROUP", "CREATE", "jobs", "workers", 0, "MKSTREAM")
