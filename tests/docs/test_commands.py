@@ -32,7 +32,8 @@ FIELDS = {
     "XEXPLAIN jobs workers": """
         cursor head tail pending-above-cursor blocked-by waits-for id state present
         attempts deliveries first-delivered consumer user until last-reason history
-        consumer began lasted ended reason key behind renewed retention held-by group id
+        consumer began lasted ended reason key behind renewed died-together
+        advised-backoff retention held-by group id
         state""",
     "XOVERVIEW": """
         now streams states matching waiting in-work oldest added-rate finished-rate
@@ -41,7 +42,8 @@ FIELDS = {
         delayed owed oldest finished finished-rate dead-letters dead-hour workers
         last-poll blocked-by keys keys-blocked rate key-rate expired deliverable
         consumers longest-run longest-run-id failing-since failing-id suspended
-        ran-twice advised-timeout mode last-recovery group-count
+        ran-twice advised-timeout mode last-recovery failing-deliveries died-together
+        advised-backoff group-count
         scheduled next-due cron-schedules retention held-by group id state due-field
         unique-field max-backlog scheduled""",
     "XGROUP DESCRIBE jobs workers": """

@@ -111,6 +111,24 @@ def test_symfony_delays_retries_and_keeps_what_failed(tmp_path):
         assert site.call("ZCARD", "messages__queue") == 1
 
 
+@pytest.mark.slow
+@symfony
+def test_a_job_that_kills_symfonys_only_worker_becomes_a_dead_letter(tmp_path):
+    with Site(tmp_path, "symfony") as site:
+        site.run("enqueue", "poison")
+        site.run("enqueue", "plain")
+        for _ in range(30):
+            worker = site.worker("one")
+            until(lambda worker=worker: worker.lines)
+            if worker.lines[0] != "start poison":
+                break
+            site.running.until(lambda server: len(server.connections()) == 1)
+            site.skip(6)  # The claim does not expire in that time.
+
+        worker.until("done plain")
+        assert site.call("XDLQ", "LEN", "messages", "symfony") == 1
+
+
 @symfony
 def test_symfonys_very_first_job_may_take_long(tmp_path):
     with Site(tmp_path, "symfony") as site:

@@ -16,6 +16,7 @@ from felixresp.engine.groups import admin, lapses, poll, references, settle, xcl
 from felixresp.engine.groups.admin import Explained, explain
 from felixresp.engine.groups.consumers import learning, members
 from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Member
+from felixresp.engine.groups.consumers.history import read_history
 from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
@@ -146,7 +147,7 @@ class World:
         bytes_max: int = 2**63,
     ) -> list[int]:
         member = self.member(consumer, client, user)
-        read = xclaim.history(
+        read = read_history(
             self.group,
             member,
             0,

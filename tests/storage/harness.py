@@ -20,6 +20,7 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups import admin, poll, settle, xclaim
 from felixresp.engine.groups.consumers import learning, members
 from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Member
+from felixresp.engine.groups.consumers.history import read_history
 from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import FAIL, Nack
@@ -228,7 +229,7 @@ class StoreHarness:
     def read_again(self, consumer: bytes = b"alice") -> None:
         group, member = self.group(), self.member(consumer)
         self.run(
-            lambda: xclaim.history(group, member, 0, self.now_ms, count=9, client_id=7)
+            lambda: read_history(group, member, 0, self.now_ms, count=9, client_id=7)
         )
 
     def nack(self, *ids: int, mode: bytes = FAIL, delay_ms: int | None = None) -> None:

@@ -28,6 +28,9 @@ def advice_lines(queue: Stream, group: Group, position: Position) -> Iterator[st
         advice = ()  # Its jobs run twice, and the finding has the command.
     if group.state == "cap" and group.failing_id:  # A higher limit would fill up too.
         advice = *by_state["failing"], *advice
+    if group.failing_deliveries:
+        others = () if group.state == "failing" else by_state.get(group.state, ())
+        advice = *_refetch_advice(queue, group), *others
     if advice:
         yield ""
     if group.state == "breaker" and entry and entry.last_reason:
@@ -83,6 +86,14 @@ def _advice_by_state(queue: Stream, group: Group) -> Mapping[str, Sequence[str]]
         "dying": [f"See why jobs failed: {hint('dead list', *names, since='1h')}"],
         "paused": [f"Resume delivery: {hint('resume', *names)}"],
     }
+
+
+def _refetch_advice(queue: Stream, group: Group) -> Sequence[str]:
+    return [
+        *_see_job("See the job", queue, group),
+        "If it fails, have the worker report that with XNACK, which uses an attempt.",
+        "If it is long, have the worker read its pending jobs only when it starts.",
+    ]
 
 
 def _see_job(text: str, queue: Stream, group: Group) -> Sequence[str]:

@@ -45,6 +45,11 @@ from felixresp.engine.groups.lanes.reports import (
     last_delivered,
     shown_cursor,
 )
+from felixresp.engine.groups.stats.joint_deaths import (
+    NO_JOINT_DEATH,
+    advised_backoff,
+    joint_death_of,
+)
 from felixresp.engine.groups.stats.overview import GroupStatus, blocked_since
 from felixresp.engine.groups.timeouts import has_set_timeout
 from felixresp.engine.ids import MIN_ID, EntryID, format_id
@@ -347,6 +352,8 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
             (b"reason", b""),
         )
         attempts.append(Map(now))
+    letter = group.dead_letters.listed.get(id_)
+    death = NO_JOINT_DEATH if letter is None else joint_death_of(group, letter)
     return [
         (b"id", format_id(id_)),
         (b"state", state),
@@ -362,6 +369,8 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
         (b"key", key),
         (b"behind", blocker and format_id(blocker)),
         (b"renewed", int(found.is_renewed)),
+        (b"died-together", death.jobs),
+        (b"advised-backoff", advised_backoff(group, death)),
     ]
 
 

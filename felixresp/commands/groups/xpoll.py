@@ -24,6 +24,7 @@ from felixresp.commands.streams.delivery import fair_share
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.consumers.members import reclaim
+from felixresp.engine.groups.dlq.isolation import ATTEMPTS_MIN, should_run_alone
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.expiry import expire_relayed
 from felixresp.engine.groups.modes import MODES
@@ -132,9 +133,9 @@ def _entries(
     expired = limits.expired if limits is not None and request.expired else None
     reply: list[Reply] = []
     for id_, raw in zip(polled.ids, polled.entries, strict=True):
-        handout = group.pending[id_]
+        handout, attempts = group.pending[id_], group.tally(id_).attempts
         meta: list[tuple[Reply, Reply]] = [
-            (b"attempts", group.tally(id_).attempts),
+            (b"attempts", attempts),
             (b"receipt", receipt(id_, handout.nonce)),
             (b"deadline", ctx.on_the_wall(handout.deadline_ms)),
             (b"skipped-before", 0 if has_lanes else group.skips.get(id_, 0)),
@@ -142,6 +143,8 @@ def _entries(
         ]
         if expired and id_ in expired:
             meta.append((b"expired", 1))
+        elif attempts >= ATTEMPTS_MIN and should_run_alone(group, id_):
+            meta.append((b"isolate", 1))
         reply.append([format_id(id_), decode_fields(raw), Map(meta)])
     return reply
 

@@ -45,6 +45,7 @@ from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
 from felixresp.engine.groups.stats.holds import hold_of
+from felixresp.engine.groups.stats.joint_deaths import advised_backoff
 from felixresp.engine.groups.stats.overview import STATES, GroupStatus, State
 from felixresp.engine.groups.stats.task_queues import holds_tasks
 from felixresp.engine.groups.stats.trouble import LOOKS_MAX
@@ -465,6 +466,10 @@ class _Overview:
         yield b"mode", group.mode.name.encode()
         recovery_ms = status.last_recovery_ms
         yield b"last-recovery", recovery_ms and ctx.on_the_wall(recovery_ms)
+        yield b"failing-deliveries", status.failing_deliveries
+        death = status.find_joint_death()
+        yield b"died-together", death.jobs
+        yield b"advised-backoff", advised_backoff(group, death)
 
 
 ROWS: tuple[Row, ...] = (

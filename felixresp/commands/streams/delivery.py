@@ -12,6 +12,7 @@ from felixresp.commands.idle_hints import apply_hint
 from felixresp.commands.lookup import member_of
 from felixresp.engine.groups.consumers.learning import learn, learn_from_poll
 from felixresp.engine.groups.consumers.progress import note_reply
+from felixresp.engine.groups.dlq.isolation import SharedReply
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
 from felixresp.engine.groups.lanes.planning import count_available
@@ -32,6 +33,7 @@ def hand_out(  # noqa: PLR0913 - the arguments of XREADGROUP >
     *,
     no_ack: bool = False,
     min_idle_ms: int | None = None,
+    shared: SharedReply | None = None,
 ) -> Entries:
     """Deliver owed and new entries, and with CLAIM also sufficiently idle claims."""
     member = member_of(ctx, group, consumer)
@@ -54,6 +56,7 @@ def hand_out(  # noqa: PLR0913 - the arguments of XREADGROUP >
         min_idle_ms=min_idle_ms,
         joined=min_idle_ms is None,
         wall_ms=ctx.wall_ms,
+        shared=shared,
     )
     client = ctx.client
     if client.attachment is not None:

@@ -52,6 +52,7 @@ REDIS = Mode(
         "group_max_dead_letters": _NO_LIMIT,
         "group_max_acked_ahead_ranges": _NO_LIMIT,
         "group_learn_visibility": "no",
+        "group_poison_isolation": "no",
         "group_consumer_expiry_ms": _NO_LIMIT,
         "group_key_field": "",
         "group_priority_field": "",

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from felixresp.tools.display.escaping import printable, reason_line, reason_text
-from felixresp.tools.display.formatting import age, due, timestamp
+from felixresp.tools.display.formatting import age, counted, due, timestamp
 from felixresp.tools.queries.details import (
     Attempt,
     EntryStory,
@@ -131,7 +131,21 @@ def _dead_letter_text(story: EntryStory, letter: Letter | None, now: int) -> str
             text = f"It was made a dead letter by hand{when}{reason}."
     else:
         text = f"Attempt {story.attempts}, the last one, ended{when}{reason}."
-    return f"{text} It is not delivered again unless it is redriven."
+    text += " It is not delivered again unless it is redriven."
+    if story.died_together:
+        text += f" {joint_death(story.died_together)}"
+    if story.advised_backoff:
+        text += f" A lapse-backoff of “{story.advised_backoff}” usually separates them."
+    return text
+
+
+def joint_death(jobs: int) -> str:
+    if not jobs:
+        return ""
+    return (
+        f"{counted(jobs, 'job')} of one worker died together when their claims"
+        " expired. One poison job may have caused that."
+    )
 
 
 def _cancelling_text(cancel: Attempt, now: int) -> str:

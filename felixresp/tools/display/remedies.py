@@ -11,7 +11,11 @@ Remedy = tuple[str, str]  # A text, and its command.
 
 
 def remedies(stream: Stream, group: Group, now: int) -> Sequence[Remedy]:
-    return *_mode_redis(stream, group, now), *_longer_claims(stream, group)
+    return (
+        *_mode_redis(stream, group, now),
+        *_longer_claims(stream, group),
+        *jitter(stream, group),
+    )
 
 
 def _mode_redis(stream: Stream, group: Group, now: int) -> Sequence[Remedy]:
@@ -23,6 +27,16 @@ def _mode_redis(stream: Stream, group: Group, now: int) -> Sequence[Remedy]:
             words = "XGROUP", "CONFIG", "SET", key, group.name, "mode", "redis"
             text = "Its workers have a recovery loop. If they rely on it, as on Redis"
             return ((text, redis_hint(*words)),)
+    return ()
+
+
+def jitter(stream: Stream, group: Group) -> Sequence[Remedy]:
+    """For jobs that died together."""
+    for key, one in stream.members(group.name).items():
+        if one.advised_backoff:
+            words = "XGROUP", "CONFIG", "SET", key, group.name, "lapse-backoff"
+            text = "Jitter usually separates such jobs. Set it, then redrive them"
+            return ((text, redis_hint(*words, one.advised_backoff)),)
     return ()
 
 

@@ -87,6 +87,8 @@ class Rendering:
             "stream_notes": scheduling.stream_notes,
             "sentence": diagnosis.sentence,
             "remedies": remedies.remedies,
+            "jitter": remedies.jitter,
+            "joint_death": explanations.joint_death,
             "lease_title": lease_advice.lease_title,
             "lease_figures": lease_advice.lease_figures,
             "lease_sentences": lease_advice.lease_sentences,

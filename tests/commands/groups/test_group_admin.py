@@ -344,6 +344,8 @@ def test_the_history_of_an_entry_says_who_held_it_and_how_that_ended(
         "key": "",
         "behind": None,
         "renewed": 0,
+        "died-together": 0,
+        "advised-backoff": "",
     }
 
 
@@ -412,7 +414,7 @@ def test_a_cursor_at_the_head_waits_for_nothing(pending: Driver) -> None:
 def test_an_explanation_is_a_map_in_resp3(pending: Driver) -> None:
     wire = encode(pending.run("XEXPLAIN s g 1-1"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%14\r\n$2\r\nid\r\n$3\r\n1-1\r\n$5\r\nstate\r\n")
+    assert wire.startswith(b"%16\r\n$2\r\nid\r\n$3\r\n1-1\r\n$5\r\nstate\r\n")
     assert b"$7\r\nhistory\r\n*1\r\n%5\r\n$8\r\nconsumer\r\n$1\r\na\r\n" in wire
 
 

@@ -7,6 +7,7 @@ import hiredis
 from felixresp.client.reply_maps import read_map
 from felixresp.protocol.encoder import encode
 from felixresp.tools.queries.details import Description
+from felixresp.tools.queries.overview import Overview
 from felixresp.tools.queries.queues.lease_advice import advise_leases
 from tests.commands.clock import ClockedDriver
 from tests.commands.decode import NIL
@@ -59,6 +60,10 @@ class Jobs(ClockedDriver):
         reader = hiredis.Reader()
         reader.feed(encode(self.driver.run(line), 2))
         return read_map(kind, reader.gets())
+
+    def row(self):
+        """The worst group, as felixresp queues reads it."""
+        return self.parsed(Overview, "XOVERVIEW").rows[0].groups[0]
 
     def advice(self, key="s"):
         """What felixresp explain makes of the group."""

@@ -251,17 +251,21 @@ def test_one_slow_job_repeats_only_its_own_batch():
     assert 100 < runs <= 103
 
 
-@pytest.mark.parametrize(("acks", "dead"), [(2, 1), (0, 50)])
+@pytest.mark.parametrize(
+    ("isolation", "acks", "dead"),
+    [("no", 2, 1), ("no", 0, 50), ("yes", 2, 0), ("yes", 0, 1)],
+)
 @pytest.mark.parametrize("attempts", [5, 6])
-def test_a_deploy_buries_no_job_that_only_waited(acks, dead, attempts):
-    jobs = Jobs(50)
+def test_a_deploy_buries_no_job_that_only_waited(isolation, acks, dead, attempts):
+    jobs, done = Jobs(50), 0
     jobs.send(f"CONFIG SET group-max-attempts {attempts}")
+    jobs.send(f"CONFIG SET group-poison-isolation {isolation}")
     for name in range(attempts):
         for number in jobs.read(name)[:acks]:
             jobs.advance(1000)
-            jobs.send(f"XACK s g {number}")
+            done += jobs.show(f"XACK s g {number}")
         jobs.disconnect()
         jobs.advance(TIMEOUT_MS)
 
-    assert len(jobs.read("f")) == 50 - attempts * acks - dead
+    assert len(jobs.read("f")) == 50 - done - dead
     assert jobs.show("XDLQ LEN s g") == dead

@@ -7,9 +7,10 @@ from typing import Any, SupportsIndex
 
 import pytest
 
-from felixresp.engine.groups import intervention, xclaim
+from felixresp.engine.groups import intervention
 from felixresp.engine.groups.consumers.handouts import Attempt, Consumer, HandOut
 from felixresp.engine.groups.consumers.held import held_from
+from felixresp.engine.groups.consumers.history import read_history
 from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
@@ -315,7 +316,7 @@ def test_history_in_pages_does_not_look_at_all_of_it_for_each() -> None:
     pending = world.group.pending = Asked(world.group.pending)
     alice, read, after = world.member(b"alice"), list[int](), 0
 
-    while page := xclaim.history(world.group, alice, after, 0, count=10):
+    while page := read_history(world.group, alice, after, 0, count=10):
         read += [id_ >> 64 for id_, _ in page]
         after = page[-1][0]
 

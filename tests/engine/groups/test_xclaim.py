@@ -8,6 +8,7 @@ import pytest
 
 from felixresp.engine.changes import COUNT_MAX
 from felixresp.engine.groups import xclaim
+from felixresp.engine.groups.consumers.history import read_history
 from tests.scenarios.world import VISIBILITY_MS, World
 
 
@@ -161,7 +162,7 @@ def test_history_is_read_page_by_page_and_cut_by_bytes() -> None:
     alice = world.member(b"alice")
 
     def page(after: int, **limits: int) -> list[int]:
-        read = xclaim.history(
+        read = read_history(
             world.group, alice, after << 64, 0, **{"count": 10} | limits
         )
         return [id_ >> 64 for id_, _ in read]
@@ -181,7 +182,7 @@ def test_history_shows_deleted_entries_as_such_and_redelivers_lapsed_ones() -> N
     world.at(VISIBILITY_MS)
     alice = world.member(b"alice")
 
-    read = xclaim.history(world.group, alice, 0, world.now_ms, count=10)
+    read = read_history(world.group, alice, 0, world.now_ms, count=10)
 
     assert read == [(1 << 64, world.stream.entry(1 << 64)), (2 << 64, None)]
 

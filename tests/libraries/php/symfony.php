@@ -43,6 +43,9 @@ function handle(Job $job): void
     if ($job->name === 'long') {
         fgets(STDIN);
     }
+    if ($job->name === 'poison') {
+        exit(1);
+    }
     if ($job->name === 'broken' || ($job->name === 'flaky' && $attempt === 1)) {
         throw new RuntimeException('no luck');
     }

@@ -137,6 +137,9 @@ def detach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
     attachment.end()
     if group.mode.leases and not member.connections:
         _set_disconnected(group, member, now_ms)
+        # It connected only to poll, as clients do with a connection for each command.
+        if attachment.polls and not member.has_read_history:
+            member.outlived_rank = member.since_rank
 
 
 def remove_consumer(
@@ -229,7 +232,8 @@ def _drop_due(group: Group, order: SweepOrder, now_ms: int) -> bool:
 
 def _attach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
     if not member.connections:
-        member.since_ms = now_ms
+        member.since_ms, member.since_rank = now_ms, group.ledger.next_rank()
+        member.has_read_history = False
         if group.mode.leases:
             _set_disconnected(group, member, NOT_DISCONNECTED)
     group.ledger.connections.add(client_id, group, member)

@@ -10,12 +10,11 @@ from __future__ import annotations
 from typing import Final
 
 from felixresp.engine.groups.claims import is_held_back, still_claimed
-from felixresp.engine.groups.consumers.handouts import SUSPEND, Consumer
+from felixresp.engine.groups.consumers.handouts import NACKS, Consumer
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MIN_ID, EntryID
 
 _UNCLAIMED: Final = b"unclaimed"
-_NACKS: Final = (b"silent", b"fail", b"fatal", SUSPEND)  # How such attempts end.
 
 
 def room_for_expired(group: Group) -> int:
@@ -53,4 +52,4 @@ def name_of_unowned(group: Group, id_: EntryID) -> bytes:
 
 def _was_nacked(group: Group, id_: EntryID) -> bool:
     history = group.histories.get(id_)
-    return history[-1].how in _NACKS if history else False
+    return history[-1].how in NACKS if history else False

@@ -25,6 +25,7 @@ from felixresp.engine.streams.gaps import gone_among, note_skips
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
+    from felixresp.engine.groups.stats.joint_deaths import JointDeath
 
 
 TOO_LATE_MS: Final = 2**64  # Later than any letter's dead_ms.
@@ -70,7 +71,15 @@ def note_patterns(letters: Sequence[DeadLetter]) -> None:
 class DeadLetters:
     """One group's dead letters, both listed and redriven."""
 
-    __slots__ = ("by_death", "by_id", "listed", "rate", "redriven", "warned_half")
+    __slots__ = (
+        "by_death",
+        "by_id",
+        "joint_death",
+        "listed",
+        "rate",
+        "redriven",
+        "warned_half",
+    )
 
     def __init__(self) -> None:
         self.listed: dict[EntryID, DeadLetter] = {}
@@ -79,6 +88,7 @@ class DeadLetters:
         self.by_id = self.by_death = _NO_LETTERS
         self.rate = NO_RATE
         self.warned_half = False  # The log has said that the DLQ is half full.
+        self.joint_death: JointDeath | None = None  # Cached until ``listed`` changes.
 
     def add(self, *letters: DeadLetter) -> None:
         self._unlist(ids_of(letters))
@@ -122,6 +132,7 @@ class DeadLetters:
         return removed
 
     def _unlist(self, ids: Iterable[EntryID]) -> list[DeadLetter]:
+        self.joint_death = None
         found = map(self.listed.pop, ids, repeat(None))
         taken = [letter for letter in found if letter is not None]
         if taken:
@@ -141,9 +152,11 @@ class DeadLetters:
             yield from batch
             position = batch[-1].id
 
-    def died_since(self, dead_ms: int) -> Iterator[DeadLetter]:
+    def died_since(
+        self, dead_ms: int, before_ms: int = TOO_LATE_MS
+    ) -> Iterator[DeadLetter]:
         """Letters dead-lettered at or after ``dead_ms``, newest first."""
-        position, end = (TOO_LATE_MS, MIN_ID), (dead_ms, MIN_ID)
+        position, end = (before_ms, MIN_ID), (dead_ms, MIN_ID)
         while batch := self.by_death.below(position, end):
             yield from batch
             position = _death_order(batch[-1])

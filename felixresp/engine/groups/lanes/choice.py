@@ -11,6 +11,7 @@ from typing import Final
 
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.claims import is_spent
+from felixresp.engine.groups.dlq.isolation import Isolation
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.lanes import Lane, Lanes, Queue
 from felixresp.engine.groups.lanes.limits import SLICES_MAX
@@ -66,15 +67,19 @@ class Choice:
     def _wants_more(self) -> bool:
         return self.limit > 0 and self.bytes_left > 0 and self.skips_left > 0
 
-    def take(self) -> None:
+    def take(self, isolation: Isolation | None) -> None:
         for ring in self._lanes.rings:
             while ring.first is not None and self._wants_more():
                 lane = ring.first
                 id_ = lane.next_owed()
-                if id_:
+                if not id_:
+                    self._take_new(lane)
+                elif isolation is None:
                     self._take_owed(lane, id_)
                 else:
-                    self._take_new(lane)
+                    self._offer_owed(lane, id_, isolation)
+                    if isolation.is_closed:
+                        return
 
     def take_probe(self) -> None:
         """Prefer a new entry. One without a key need not wait for owed ones."""
@@ -94,6 +99,15 @@ class Choice:
     def order(self) -> list[EntryID]:
         """The chosen IDs, owed and new, in the order of choice."""
         return [step.id for step in self._steps if step.is_given]
+
+    def _offer_owed(self, lane: Lane, id_: EntryID, isolation: Isolation) -> None:
+        """A last attempt that must wait for the next reply keeps its turn."""
+        if self.ids or self._missing:
+            isolation.has_jobs = True
+        if not isolation.ends_before(id_):
+            self._take_owed(lane, id_)
+            if self._steps[-1].is_given:
+                isolation.add(id_)
 
     def _take_owed(self, lane: Lane, id_: EntryID) -> None:
         group, again, step = self._group, self.again, _Step(lane)

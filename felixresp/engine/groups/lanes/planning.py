@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Iterator
 from itertools import islice
 
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.dlq.isolation import Isolation
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.choice import Choice
 from felixresp.engine.groups.lanes.expiry import aged_owed, expire_aged
@@ -18,6 +20,7 @@ from felixresp.engine.groups.plans import (
     NOTHING_NEW,
     New,
     Redelivery,
+    bytes_left_after,
     idle_claims,
     plan_new,
     plan_redelivery,
@@ -72,11 +75,19 @@ class LimitedPlan:
     """What a poll delivers after the reserved entries: ``again`` and ``new``."""
 
     __slots__ = (
-        "_bytes_left", "_capacity", "_group", "_limit", "again", "new", "order", "owed",
+        "_bytes_left", "_capacity", "_group", "_isolation", "_limit", "again", "new",
+        "order", "owed",
     )  # fmt: skip
 
-    def __init__(self, group: Group, limit: int, bytes_max: int) -> None:
+    def __init__(
+        self,
+        group: Group,
+        limit: int,
+        bytes_max: int,
+        isolation: Isolation | None = None,
+    ) -> None:
         self._group = group
+        self._isolation = isolation
         self._limit = limit
         self._bytes_left = bytes_max
         self._capacity = NEVER  # For owed and new entries; idle claims need none.
@@ -166,13 +177,20 @@ class LimitedPlan:
                 again.spent + more.spent,
             )
 
+    def _plan_again(self, due: Iterator[EntryID], limit: int) -> list[EntryID]:
+        isolation = self._isolation
+        if isolation is not None and self.new.ids:  # A probe.
+            isolation.has_jobs = True
+        more = plan_redelivery(self._group, due, limit, self._bytes_left, isolation)
+        self._add_again(more)
+        self._limit -= len(more.ids)
+        self._bytes_left = bytes_left_after(more, self._bytes_left, isolation)
+        return more.ids
+
     def _plan_idle(self, held: Redelivery, latest_ms: int | None) -> None:
         if latest_ms is not None and self._limit > 0 and self._bytes_left > 0:
             due = idle_claims(self._group, held, latest_ms)
-            idle = plan_redelivery(self._group, due, self._limit, self._bytes_left)
-            self._add_again(idle)
-            self._limit -= len(idle.ids)
-            self._bytes_left -= total_bytes(idle.entries)
+            self._plan_again(due, self._limit)
 
     def _plan_in_lanes(
         self, choice: Choice, held: Redelivery, latest_ms: int | None, is_probe: bool
@@ -182,7 +200,7 @@ class LimitedPlan:
         choice.bytes_left = self._bytes_left
         if is_probe:
             choice.take_probe()
-        choice.take()
+        choice.take(self._isolation)
         choice.commit()
         self._capacity -= wanted - choice.limit
         self._add_again(choice.again)
@@ -204,11 +222,8 @@ class LimitedPlan:
         if is_probe:
             self._plan_new()
         if group.owed and group.mode.redelivers and self._wanted() > 0:
-            due = group.owed_from()
-            owed = plan_redelivery(group, due, self._wanted(), self._bytes_left)
-            self._add_again(owed)
-            self.owed = owed.ids
-            self._use(len(owed.ids), owed.entries)
+            self.owed = self._plan_again(group.owed_from(), self._wanted())
+            self._capacity -= len(self.owed)
         self._plan_idle(held, latest_ms)
         if not is_probe:
             self._plan_new()

@@ -28,6 +28,7 @@ class Activity:
         "measurements",
         "polls_capped",
         "positioned_ms",
+        "refetched_id",
         "skipped",
         "tasks",
         "unchecked_reads",
@@ -40,6 +41,7 @@ class Activity:
         self.polls_capped = 0  # Polls refused at max-in-flight.
         self.lapsed_connected = 0  # Claims that expired with their worker connected.
         self.duplicates: Duplicates | None = None  # None until a claim has expired.
+        self.refetched_id = 0  # May be stale: see refetches.py.
         self.last_poll_ms = 0  # Empty polls count too, but no empty XAUTOCLAIM.
         self.last_recovery_ms = 0  # A command of a worker's own recovery loop.
         self.measurements: Measurements | None = None  # Only in mode redis.

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.dlq.limit import blocks_at_limit, is_overfull
 from felixresp.engine.groups.lanes.reports import first_passed_over
+from felixresp.engine.groups.stats.joint_deaths import JointDeath, latest_joint_death
+from felixresp.engine.groups.stats.refetches import refetched_job
 from felixresp.engine.groups.stats.trouble import failing, longest_run, oldest_pending
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
@@ -55,6 +57,7 @@ class EvictedCounts:
         "consumers",
         "dlq_rate",
         "first_letter",
+        "joint_death",
         "letters",
         "oldest",
         "owed",
@@ -68,6 +71,7 @@ class EvictedCounts:
         letters = group.dead_letters.between(next_known(group.stream, 0) or 0, MAX_ID)
         letter = next(letters, None)
         self.first_letter = 0 if letter is None else letter.id
+        self.joint_death = latest_joint_death(group)
         self.dlq_rate = group.dead_letters.rate
         self.consumers = len(group.consumers)
         self.taken = _not_handed_out(group) - _unread(group)
@@ -82,6 +86,7 @@ class GroupStatus:
         "dead_hour",
         "dead_letters",
         "delayed",
+        "failing_deliveries",
         "failing_id",
         "failing_ms",
         "finished_rate",
@@ -132,7 +137,12 @@ class GroupStatus:
         self.finished_rate = rates.per_second(group.number, done, now_ms)
         longest = longest_run(group) if self.in_progress else (0, 0)
         self.longest_id, self.longest_ms = longest
-        self.failing_id, self.failing_ms = failing(group, now_ms)
+        self.failing_id, self.failing_deliveries = refetched_job(group), 0
+        if self.failing_id:
+            tally = group.tally(self.failing_id)
+            self.failing_ms, self.failing_deliveries = tally.first_ms, tally.deliveries
+        else:
+            self.failing_id, self.failing_ms = failing(group, now_ms)
         duplicates = group.activity.duplicates
         self.ran_twice = 0 if duplicates is None else duplicates.count(group, now_ms)
         self.state = self._find_state(now_ms)
@@ -157,6 +167,10 @@ class GroupStatus:
         """0 for a group with keys, priorities or rates: its workers were written for
         leases, as Celery's are, which send CLAIM only for the delivery counts."""
         return self.group.activity.last_recovery_ms if self.group.limits is None else 0
+
+    def find_joint_death(self) -> JointDeath:
+        counts = self.group.evicted_counts
+        return latest_joint_death(self.group) if counts is None else counts.joint_death
 
     def count_workers(self) -> int:
         """Count the connected consumers. A dead worker's consumer stays for a day."""

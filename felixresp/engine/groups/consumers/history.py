@@ -1,0 +1,183 @@
+"""Re-read a consumer's pending entries, its history: XREADGROUP with an ID.
+
+That renews their claims, and costs an attempt only in these cases:
+
+- The claim has expired, so the entry is redelivered.
+- It is the claim's first read on a connection other than the one that received it.
+- The worker has restarted again. Only the reply's first entry pays, so that a job that
+  kills its worker dies, and those behind it do not. An outage restarts workers too, so
+  there is a minimum interval.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import Final
+
+from felixresp.engine.changes import Tally
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.claims import is_spent, renew, take_over
+from felixresp.engine.groups.consumers.handouts import HandOut, Member
+from felixresp.engine.groups.consumers.held import held_from
+from felixresp.engine.groups.consumers.ownership import room_for_expired
+from felixresp.engine.groups.consumers.progress import note_reply
+from felixresp.engine.groups.consumers.redeliveries import forget_holders
+from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
+from felixresp.engine.groups.dlq.isolation import Isolation, SharedReply, isolates
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lapses import expire
+from felixresp.engine.groups.poll import UNBOUNDED_BYTES
+from felixresp.engine.groups.stats.refetches import note_refetch
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.cache import need
+from felixresp.engine.streams.gaps import may_be_gone
+
+_RESTART_INTERVAL_MAX_MS: Final = 30_000
+
+
+@dataclass(slots=True)
+class _Plan:
+    read: list[tuple[EntryID, bytes | None]] = field(default_factory=list)
+    spent: list[EntryID] = field(default_factory=list)
+    # By their claim, and whether the read costs an attempt.
+    held: dict[tuple[HandOut, bool], dict[EntryID, Tally]] = field(default_factory=dict)
+    expired: dict[EntryID, Tally] = field(default_factory=dict)
+
+
+def read_history(  # noqa: PLR0913 - the arguments of XREADGROUP id
+    group: Group,
+    member: Member,
+    after: EntryID,
+    now_ms: int,
+    *,
+    count: int,
+    client_id: int = 0,
+    bytes_max: int = UNBOUNDED_BYTES,
+    shared: SharedReply | None = None,
+) -> list[tuple[EntryID, bytes | None]]:
+    """Return the entries above ``after``, as (ID, entry or None if deleted)."""
+    expire(group, now_ms)
+    read: list[tuple[EntryID, bytes | None]] = []
+    if member.consumer.pending:
+        isolation = Isolation(group, now_ms, shared)
+        plan = _plan(
+            group,
+            member,
+            after,
+            now_ms,
+            isolation,
+            count=min(count, group.settings.group_max_poll_entries),
+            client_id=client_id,
+            bytes_max=bytes_max,
+        )
+        _record(group, member, plan, now_ms, client_id)
+        isolation.commit()
+        read = plan.read
+    member.has_read_history = True
+    return read
+
+
+def _plan(  # noqa: PLR0913 - the arguments of XREADGROUP id
+    group: Group,
+    member: Member,
+    after: EntryID,
+    now_ms: int,
+    isolation: Isolation,
+    *,
+    count: int,
+    client_id: int,
+    bytes_max: int,
+) -> _Plan:
+    plan, counts_restart = _Plan(), _counts_restart(group, member, now_ms)
+    ids = _history_ids(group, member, after, client_id)
+    for id_ in ids:
+        if len(plan.read) >= count or bytes_max <= 0 or isolation.is_closed:
+            break
+        handout, tally = group.pending[id_], group.tally(id_)
+        is_expired = id_ in group.owed
+        if is_expired and len(plan.expired) >= room_for_expired(group):
+            continue
+        charge = is_expired or (not handout.charged and handout.client_id != client_id)
+        if counts_restart and not (charge or isolation.has_jobs or plan.spent):
+            charge = handout.rank < member.since_rank and _may_have_died(
+                member, handout
+            )
+        starts_anew = is_expired or (charge and _may_have_died(member, handout))
+        exhausted = charge and is_spent(group, tally)
+        if exhausted and not may_be_gone(group.stream, id_):  # No need to read it.
+            plan.spent.append(id_)
+            continue
+        try:
+            entry = group.stream.entry(id_)
+        except NotResident:
+            need(
+                group.stream,
+                chain((id_,), ids),
+                count_max=count - len(plan.read),
+                bytes_max=bytes_max,
+                passed=len(plan.spent),
+            )
+            raise
+        if entry is None:
+            plan.read.append((id_, None))
+        elif exhausted:
+            plan.spent.append(id_)
+        elif not starts_anew or isolation.admits(id_):
+            again = tally.again(now_ms, attempts=charge)
+            if is_expired:
+                plan.expired[id_] = again
+            else:
+                plan.held.setdefault((handout, charge), {})[id_] = again
+            plan.read.append((id_, entry))
+            bytes_max -= len(entry)
+            isolation.has_jobs = True
+    return plan
+
+
+def _may_have_died(member: Member, handout: HandOut) -> bool:
+    """Otherwise the worker that got the claim merely uses several connections."""
+    is_closed = handout.client_id not in member.connections
+    return is_closed and handout.rank > member.outlived_rank
+
+
+def _counts_restart(group: Group, member: Member, now_ms: int) -> bool:
+    if member.has_read_history or not isolates(group):
+        return False
+    interval_ms = min(group.visibility_ms, _RESTART_INTERVAL_MAX_MS)
+    return now_ms >= member.charged_ms + interval_ms
+
+
+def _history_ids(
+    group: Group, member: Member, after: EntryID, client_id: int
+) -> Iterator[EntryID]:
+    """Yield the IDs that a history read by this member may return."""
+    for id_ in held_from(group, member.consumer, after + 1):
+        if id_ in group.owed or (
+            group.is_claimed(id_)
+            and group.reserved.get(id_, client_id) == client_id
+            and (group.pending[id_].member is member or not group.mode.by_user)
+        ):
+            yield id_
+
+
+def _record(
+    group: Group, member: Member, plan: _Plan, now_ms: int, client_id: int
+) -> None:
+    """What costs an attempt goes to a restarted worker, whose old buffer is gone."""
+    record_losses(group, (), letters_for(group, plan.spent, now_ms))
+    for (claim, charge), tallies in plan.held.items():
+        handout = renew(group, member, claim, tallies, now_ms, now_ms)
+        handout.charged, handout.reread = claim.charged or charge, True
+        note_refetch(group, handout, now_ms)
+        if charge:
+            forget_holders(group, tallies)
+    if plan.expired:
+        handout = take_over(group, member, plan.expired, now_ms, now_ms, client_id)
+        group.ledger.handed.append(handout)
+        member.consumer.active_ms = now_ms
+        forget_holders(group, plan.expired)
+    if plan.spent or plan.expired or any(charge for _, charge in plan.held):
+        member.charged_ms = now_ms
+    note_reply(group, [id_ for id_, entry in plan.read if entry is not None])

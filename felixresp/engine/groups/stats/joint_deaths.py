@@ -1,0 +1,79 @@
+"""Find jobs of one consumer that died together, when their claims expired.
+
+One of them may have killed the worker or ended its batch, and the rest be healthy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from felixresp.engine.groups.timeouts import has_set_grace
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.dlq.dead_letters import DeadLetter
+    from felixresp.engine.groups.group import Group
+
+_JITTERED_BACKOFF: Final = b"exponential 10000 2 300000 1"
+_EXPIRED: Final = (b"lapse", b"disconnect")  # How such attempts end.
+_TOGETHER_MS: Final = 1000  # Single replies in a row expire a little apart.
+_LOOKS_MAX: Final = 1000  # A reply without COUNT.
+
+
+class JointDeath(NamedTuple):
+    jobs: int
+    how: bytes
+
+
+NO_JOINT_DEATH: Final = JointDeath(0, b"")
+
+
+def latest_joint_death(group: Group) -> JointDeath:
+    """Search the newest dead letters, unless they are unchanged since the last time."""
+    letters = group.dead_letters
+    if letters.joint_death is None:
+        letters.joint_death = _search(group)
+    return letters.joint_death
+
+
+def _search(group: Group) -> JointDeath:
+    later: dict[bytes, DeadLetter] = {}  # By consumer.
+    for letter in _expired(group, group.dead_letters.died_since(0)):
+        other = later.get(letter.consumer)
+        if other is not None and other.dead_ms - letter.dead_ms <= _TOGETHER_MS:
+            return joint_death_of(group, other)
+        later[letter.consumer] = letter
+    return NO_JOINT_DEATH
+
+
+def joint_death_of(group: Group, letter: DeadLetter) -> JointDeath:
+    how = _last_end(group, letter)
+    if how not in _EXPIRED:
+        return NO_JOINT_DEATH
+    near = group.dead_letters.died_since(
+        letter.dead_ms - _TOGETHER_MS, before_ms=letter.dead_ms + _TOGETHER_MS + 1
+    )
+    jobs = sum([one.consumer == letter.consumer for one in _expired(group, near)])
+    return JointDeath(jobs, how) if jobs > 1 else NO_JOINT_DEATH
+
+
+def advised_backoff(group: Group, death: JointDeath) -> bytes:
+    """A lapse-backoff that parts such jobs; empty if it is set, or would not apply."""
+    settings = group.settings
+    if not death.jobs or not group.mode.leases or settings.group_max_attempts == 1:
+        return b""
+    if death.how == b"disconnect" and has_set_grace(group):
+        return b""
+    is_set = settings.group_lapse_backoff.encode() == _JITTERED_BACKOFF
+    return b"" if is_set else _JITTERED_BACKOFF
+
+
+def _expired(group: Group, letters: Iterable[DeadLetter]) -> list[DeadLetter]:
+    first = islice(letters, _LOOKS_MAX)
+    return [letter for letter in first if _last_end(group, letter) in _EXPIRED]
+
+
+def _last_end(group: Group, letter: DeadLetter) -> bytes:
+    history = group.histories.get(letter.id)
+    return history[-1].how if history and letter.cause == b"attempts" else b""
