@@ -1,0 +1,94 @@
+"""Run a last attempt beside no other job, if the attempt before it got no nack.
+
+Any of the jobs that ran then may have killed the worker, and together they would all
+become dead letters. So the worker pauses: it takes no jobs, for any of its handlers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Sequence
+from typing import Protocol
+
+from felixresp.worker.consumer import POLL_GRACE_S, Entry
+
+PAUSE_MAX_S = 120.0  # After this, last attempts run like other jobs.
+_SAME_PAUSE_S = 1.0  # A last attempt that follows another so soon shares its pause.
+_CHECK_S = 0.02
+
+
+class JobSource(Protocol):
+    requests: int  # Polls and nacks of unstarted jobs that are under way.
+
+    @property
+    def is_stopping(self) -> bool: ...
+
+    def used_slots(self) -> int: ...
+
+    def wake(self) -> None: ...
+
+
+def is_marked(entry: Entry) -> bool:
+    """Tell whether the server has asked that the job run alone."""
+    _id, _fields, claim = entry
+    return "isolate" in claim[::2]
+
+
+class Isolation:
+    """The pauses of one worker."""
+
+    def __init__(self) -> None:
+        self.sources: Sequence[JobSource] = ()
+        self._last_attempts = 0  # That wait or run.
+        self._last_ended_at = -math.inf
+        self._pause_until = 0.0
+        self._pause: asyncio.TimerHandle | None = None  # Ends it at the latest.
+
+    def limit(self, free_slots: int) -> int:
+        """Return how many jobs the next poll may take."""
+        if self._pause is not None:
+            return 0
+        # More last attempts are likely, and all but one would be given back.
+        return min(free_slots, 1) if self._has_just_ended() else free_slots
+
+    def begin(self) -> bool:
+        """Note a last attempt, and return whether the worker pauses for it."""
+        now = time.monotonic()
+        if not (self._last_attempts or self._has_just_ended()):
+            self._pause_until = now + PAUSE_MAX_S
+        self._last_attempts += 1
+        if now < self._pause_until:
+            loop = asyncio.get_running_loop()
+            self._pause = loop.call_later(self._pause_until - now, self._resume)
+        return self._pause is not None
+
+    def end(self) -> None:
+        self._last_attempts -= 1
+        self._last_ended_at = time.monotonic()
+        self._resume()
+
+    async def wait_until_alone(self) -> None:
+        """Wait for the other jobs, until the pause ends or the worker stops.
+
+        A blocked poll may still claim a job, which a crash would cost an attempt. But
+        its shard may be down.
+        """
+        sources, polls_end_at = self.sources, time.monotonic() + POLL_GRACE_S
+        while self._pause is not None and not any(s.is_stopping for s in sources):
+            is_busy = sum(source.used_slots() for source in sources) > 1
+            is_polling = any(source.requests for source in sources)
+            if not (is_busy or (is_polling and time.monotonic() < polls_end_at)):
+                return
+            await asyncio.sleep(_CHECK_S)
+
+    def _has_just_ended(self) -> bool:
+        return time.monotonic() < self._last_ended_at + _SAME_PAUSE_S
+
+    def _resume(self) -> None:
+        if self._pause is not None:
+            self._pause.cancel()
+            self._pause = None
+            for source in self.sources:
+                source.wake()
