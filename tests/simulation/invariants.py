@@ -40,6 +40,7 @@ def check_group(group: Group, model: naive.Group) -> None:
     same(Promise.SAME_CONSUMERS, group.consumers.keys(), model.consumers.keys())
     same(Promise.AHEAD_KEPT, sorted(group.ahead), sorted(model.ahead))
     _check_counts(group, model)
+    same(Promise.SAME_PERIOD, group.isolates_until_ms, model.single_until_ms)
     same(Promise.ARMED, group.next_deadline(), model.next_deadline())
     same(Promise.SAME_SETTINGS, group.visibility_ms, model.visibility_ms)
     if group.learned_visibility_ms != model.learned_ms:  # the engine has just looked
@@ -189,7 +190,7 @@ def check_polled(before: naive.Group, ask: Ask, ids: Sequence[int]) -> None:
     require(Promise.BOUND, not spent, spent)
     rest = [i for i in ids if i not in mine]
     if not ask.no_ack:
-        room = max(before.number("max-in-flight") - before.in_flight, 0)
+        room = max(before.room_in_flight, 0)
         require(Promise.CAP, len(rest) <= room, (len(rest), room))
     rest = [i for i in rest if i not in claimed]
     ordered = sorted(rest, key=lambda i: (i not in items, i))

@@ -120,6 +120,8 @@ class EngineAndModel(RuleBasedStateMachine):
         for model in self.model.groups.values():
             yield from {item.state for item in model.pending.values()}
             yield model.mode
+            yield from model.met
+            model.met.clear()
             facts = {
                 "reserved": any(item.reserved_for for item in model.pending.values()),
                 "left": any(item.left_ms >= 0 for item in model.claimed()),
@@ -204,6 +206,7 @@ class EngineAndModel(RuleBasedStateMachine):
         invariants.check_polled(before, ask, ids)
         nonce = self._nonce(name, ids) if ask.receipts else 0
         same(Promise.SAME_REPLY, ids, model_polls.poll(model, ask, nonce))
+        model.adopt_period(before, self.group(name).isolates_until_ms)
         self.answer(name, polled, lost=lost)
         return ids
 
@@ -211,6 +214,8 @@ class EngineAndModel(RuleBasedStateMachine):
         member = self.member(name, ask)
         if ask.reclaim:
             members.reclaim(self.group(name), member, ask.client)
+        if not ask.receipts:  # as XREADGROUP does
+            member.connections[ask.client].polls = True
         return poll.poll(
             self.group(name),
             member,

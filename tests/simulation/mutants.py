@@ -183,6 +183,56 @@ MUTANTS = (
             )
         ],
     ),
+    Mutant(
+        "last attempt alone after a nack",
+        [
+            Edit(
+                "groups/dlq/isolation.py",
+                "return None if attempt.how in NACKS else attempt",
+                "return attempt",
+            )
+        ],
+    ),
+    Mutant(
+        "single replies without end",
+        [
+            Edit(
+                "groups/dlq/isolation.py",
+                "if not until_ms or self._now_ms < until_ms:",
+                "if True:",
+            )
+        ],
+    ),
+    Mutant(
+        "poison-isolation cannot be turned off",
+        [
+            Edit(
+                "groups/dlq/isolation.py",
+                'group.settings.group_poison_isolation == "yes"',
+                "group.mode.leases",
+            )
+        ],
+    ),
+    Mutant(
+        "every restart costs an attempt",
+        [
+            Edit(
+                "groups/consumers/history.py",
+                "member.charged_ms + interval_ms",
+                "member.charged_ms",
+            )
+        ],
+    ),
+    Mutant(
+        "a restart costs every entry an attempt",
+        [
+            Edit(
+                "groups/consumers/history.py",
+                "charge or isolation.has_jobs or plan.spent",
+                "charge",
+            )
+        ],
+    ),
     *[Mutant(bug, [Edit(*edit)], SCHEDULING) for bug, *edit in BUGS],
 )
 

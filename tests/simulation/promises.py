@@ -55,7 +55,8 @@ class Promise(Enum):
     RATE = "no window has more hand-outs than its rate"
     BREAKER = "an open breaker lets one probe through at a time"
     MAX_AGE = "a poll finishes exactly the entries that are too old"
-    NOTHING_HELD_BACK = "a poll gets less than it asked for only if nothing may go"
+    LAST_ALONE = "a last attempt that follows no nack has a reply of its own"
+    NOTHING_HELD_BACK = "a reply is short only if nothing more may go in it"
 
     NOTHING_CHANGED = "a verb that needs more in memory has changed nothing"
     SAME_JOURNAL = "the journal tells the same state"
@@ -69,6 +70,7 @@ class Promise(Enum):
     SAME_STORY = "the history of attempts is the model's"
     SAME_CONSUMERS = "the consumers are the model's"
     SAME_RESERVED = "what is reserved is the model's"
+    SAME_PERIOD = "the period of single replies is the model's"
     SAME_SETTINGS = "the settings in force are the model's"
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from tests.simulation.model.poison import Reply, counts_restart, may_have_killed
 from tests.simulation.model.state import Group
 from tests.simulation.model.words import (
     CLAIMED,
@@ -26,6 +29,10 @@ def attach(group: Group, ask: Ask) -> None:
     if not connections:
         group.since[ask.member] = ask.now_ms
         _set_left(group, ask.member, -1)
+        group.have_read_history.discard(ask.member)
+        for id_ in group.held(ask.member):
+            group.pending[id_].inherited = True
+    group.pollers.discard((ask.member, ask.client))
     connections[ask.client] = False
 
 
@@ -40,6 +47,10 @@ def detach(group: Group, client: int, now_ms: int) -> None:
                 group.pending[id_].reserved_for = 0
         if not connections and group.leases:
             _set_left(group, member, now_ms)
+            polled = (member, client) in group.pollers
+            if polled and member not in group.have_read_history:
+                for id_ in group.held(member):
+                    group.pending[id_].outlived = group.pending[id_].inherited
 
 
 def _set_left(group: Group, member: Member, left_ms: int) -> None:
@@ -65,6 +76,8 @@ def reclaim(group: Group, ask: Ask) -> None:
 
 def poll(group: Group, ask: Ask, nonce: int = 0) -> list[int]:
     attach(group, ask)
+    if not ask.receipts:
+        group.pollers.add((ask.member, ask.client))
     if ask.reclaim:
         reclaim(group, ask)
     if ask.claim_ms is not None:
@@ -72,14 +85,21 @@ def poll(group: Group, ask: Ask, nonce: int = 0) -> list[int]:
     group.expire(ask.now_ms)
     if group.holds_back:
         return []
-    given, reserved, again = _choose(group, ask)
+    reply = Reply(group, ask)
+    _deliver(group, ask, reply, nonce)
+    reply.send()
+    return reply.ids
+
+
+def _deliver(group: Group, ask: Ask, reply: Reply, nonce: int) -> None:
+    given, reserved, again = _choose(group, ask, reply)
     group.head = max([group.head, *given[again:]])
     if ask.no_ack:
         for id_ in given if group.leases else given[again:]:
             if group.leases or id_ not in group.pending:
                 group.finish(id_)
         if group.leases:
-            return given
+            return
     for at, id_ in enumerate(given[:again] if ask.no_ack else given):
         if at in (0, reserved, again):
             group.next_handout()
@@ -89,25 +109,26 @@ def poll(group: Group, ask: Ask, nonce: int = 0) -> list[int]:
         group.hand_out(id_, ask, nonce, b"reclaim" if at < reserved else b"takeover")
         group.pending[id_].count(1, 1)
     group.advance()
-    return given
 
 
-def _choose(group: Group, ask: Ask) -> tuple[list[int], int, int]:
+def _choose(group: Group, ask: Ask, reply: Reply) -> tuple[list[int], int, int]:
     """What a poll hands out, and how many of it were reserved, and pending."""
     room = min(ask.count, group.number("max-poll-entries"))
     left = group.room_in_flight
-    given: list[int] = []
+    given = reply.ids
 
     def read(ids: list[int], room: int, how: bytes) -> int:
         for id_ in ids:
             read_bytes = sum(len(group.entries[i]) for i in given)
-            if len(given) >= room or read_bytes >= ask.bytes_max:
+            if len(given) >= room or read_bytes >= ask.bytes_max or reply.is_closed:
                 break
             if id_ not in group.entries:
                 if group.leases:  # to Redis it stays pending
                     group.skip(id_)
             elif how and group.spent(id_):
                 group.bury(id_, ask.now_ms, how)
+            elif how:
+                reply.offer(id_)
             else:
                 given.append(id_)
         return len(given)
@@ -147,46 +168,65 @@ def history(group: Group, ask: Ask, after: int) -> list[tuple[int, bytes | None]
     group.expire(ask.now_ms)
     read: list[tuple[int, bytes | None]] = []
     again: dict[tuple[int, bool], int] = {}  # claims that go on: their new number
-    read_bytes = 0
     room = group.room_in_flight
     room *= not group.holds_back
-    for id_ in group.having(CLAIMED, OWED):
+    reply, restarted = Reply(group, ask), counts_restart(group, ask)
+    for id_ in _history_of(group, ask, after):
         item = group.pending[id_]
         expired = item.state == OWED
-        mine = item.member == ask.member or (
-            (group.mode == REDIS or expired) and item.consumer == ask.consumer
-        )
-        if id_ <= after or not mine or item.reserved_for not in (0, ask.client):
-            continue
         full = len(read) >= min(ask.count, group.number("max-poll-entries"))
-        if full or read_bytes >= ask.bytes_max:
+        read_bytes = sum(len(group.entries[i]) for i in reply.ids)
+        if full or read_bytes >= ask.bytes_max or reply.is_closed:
             break
         if expired and room <= 0:
             continue
-        entry = group.entries.get(id_)
-        if entry is not None and expired:
-            if group.spent(id_):
-                group.bury(id_, ask.now_ms, b"takeover")
-                continue
-            group.hand_out(id_, ask, 0, b"takeover")
-            item.handout = _same_claim(group, again, (-1, True))
-            item.count(1, 1)
-            room -= 1
-            read_bytes += len(entry)
-        elif entry is not None:
-            elsewhere = item.client != ask.client and not item.charged
-            if elsewhere and group.spent(id_):
-                group.bury(id_, ask.now_ms, b"takeover")
-                continue
-            item.count(elsewhere, 1)
-            if group.mode == REDIS:
-                item.member = ask.member
-            group.beat(item, ask.now_ms, ask.now_ms)
-            item.handout = _same_claim(group, again, (item.handout, elsewhere))
-            item.charged = item.charged or elsewhere
-            read_bytes += len(entry)
-        read.append((id_, entry))
+        if id_ not in group.entries:
+            read.append((id_, None))
+            continue
+        killed = may_have_killed(group, ask, item)
+        costs = expired or (item.client != ask.client and not item.charged)
+        if restarted and item.inherited and killed and not costs:
+            group.met.add("restart charged")
+            costs = True
+        restarted = False  # only the first entry pays for that
+        if costs and group.spent(id_):
+            group.bury(id_, ask.now_ms, b"takeover")
+            group.charged_ms[ask.member] = ask.now_ms
+            continue
+        if not (expired or (costs and killed)):  # the same run of the job goes on
+            reply.ids.append(id_)
+        elif not reply.offer(id_):
+            break
+        item.handout = _same_claim(group, again, _read_again(group, ask, id_, costs))
+        room -= expired
+        read.append((id_, group.entries[id_]))
+    group.have_read_history.add(ask.member)
+    reply.send()
     return read
+
+
+def _history_of(group: Group, ask: Ask, after: int) -> Iterator[int]:
+    for id_ in group.having(CLAIMED, OWED):
+        item = group.pending[id_]
+        by_name = group.mode == REDIS or item.state == OWED
+        mine = item.consumer == ask.consumer if by_name else item.member == ask.member
+        if id_ > after and mine and item.reserved_for in (0, ask.client):
+            yield id_
+
+
+def _read_again(group: Group, ask: Ask, id_: int, costs: bool) -> tuple[int, bool]:
+    """Entries for which this returns the same share a claim afterwards."""
+    item = group.pending[id_]
+    item.count(costs, 1)
+    if costs:
+        group.charged_ms[ask.member] = ask.now_ms
+    if item.state == OWED:
+        group.hand_out(id_, ask, 0, b"takeover")
+        return -1, costs
+    item.member, item.charged = ask.member, item.charged or costs
+    item.inherited = item.outlived = False
+    group.beat(item, ask.now_ms, ask.now_ms)
+    return item.handout, costs
 
 
 def _same_claim(
@@ -231,8 +271,7 @@ def claim(group: Group, ask: Ask, ids: list[int]) -> list[int]:
             group.bury(id_, ask.now_ms, b"takeover")
             continue
         if own:
-            group.worked.add(ask.consumer)
-            group.beat(item, ask.now_ms, ask.now_ms - ask.idle_ms)
+            _claim_own(group, ask, item)
             item.handout = _same_claim(group, again, (item.handout, True))
         else:
             group.hand_out(id_, ask, 0, b"takeover")
@@ -243,6 +282,13 @@ def claim(group: Group, ask: Ask, ids: list[int]) -> list[int]:
         taken.append(id_)
     group.advance()
     return taken
+
+
+def _claim_own(group: Group, ask: Ask, item: Pending) -> None:
+    group.worked.add(ask.consumer)
+    group.beat(item, ask.now_ms, ask.now_ms - ask.idle_ms)
+    if ask.min_idle_ms and not ask.just_id:  # no heartbeat: it fetches the job again
+        item.inherited = item.outlived = False
 
 
 def autoclaim(group: Group, ask: Ask, start: int) -> tuple[int, list[int], list[int]]:

@@ -231,3 +231,4 @@ def forget_consumer(group: Group, name: bytes) -> None:
     group.worked.discard(name)
     for member in [m for m in group.connections if m[0] == name]:
         del group.connections[member]
+        group.charged_ms.pop(member, None)

@@ -2,7 +2,7 @@
 
 Every call scans everything it needs, nothing is indexed, nothing is shared. The
 engine must give the same results. The operations are in polls.py, settles.py and
-deletions.py.
+deletions.py; poison.py may end a reply early.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ LIFTED: dict[str, int | str] = {
     "max-poll-entries": 2**63,
     "max-dead-letters": 2**63,
     "learn-visibility": "no",
+    "poison-isolation": "no",
     "consumer-expiry-ms": 2**63,
 }
 
@@ -59,6 +60,11 @@ class Group:
     waits: dict[bytes, int] = field(default_factory=dict)
     strangers: set[bytes] = field(default_factory=set)
     worked: set[bytes] = field(default_factory=set)  # they were handed something
+    pollers: set[tuple[Member, int]] = field(default_factory=set)  # by XREADGROUP >
+    have_read_history: set[Member] = field(default_factory=set)  # since they connected
+    charged_ms: dict[Member, int] = field(default_factory=dict)  # by such a read
+    single_until_ms: int = 0  # the end of the period of single replies
+    met: set[str] = field(default_factory=set)  # for the counts of a long run
     paused: bool = False
     learned_ms: int = 0
     recovered_tail: int = 0
@@ -83,6 +89,10 @@ class Group:
     @property
     def leases(self) -> bool:
         return self.mode == LEASE
+
+    @property
+    def isolates(self) -> bool:
+        return self.setting("poison-isolation") == "yes"
 
     @property
     def durable_claims(self) -> bool:
@@ -193,7 +203,7 @@ class Group:
         item.owe()
         item.state, item.member, item.client = CLAIMED, ask.member, ask.client
         item.handed_ms, item.began_ms = ask.now_ms - ask.idle_ms, ask.now_ms
-        item.charged = False
+        item.charged = item.inherited = item.outlived = False
         item.chosen, item.nonce = ask.visibility_ms is not None, nonce
         item.handout = self.handouts
         item.first_ms = item.first_ms or ask.now_ms
@@ -343,6 +353,10 @@ class Group:
     def _forget_clients(self) -> None:
         self.connections.clear()
         self.waits.clear()
+        self.charged_ms.clear()
+        self.single_until_ms = 0
+        for item in self.pending.values():
+            item.outlived = False
         self.strangers = set(self.consumers)
 
     def become_a_copy(self, now_ms: int) -> None:
@@ -365,6 +379,12 @@ class Group:
         """It may also stand on entries above ours that are not new."""
         self.head = max(head, self.head)
         self.advance()
+
+    def adopt_period(self, before: Group, until_ms: int) -> None:
+        """A poll may leave it running where all were in their first attempt."""
+        all_first = all(item.deliveries == 1 for item in before.pending.values())
+        if all_first and until_ms == before.single_until_ms:
+            self.single_until_ms = until_ms
 
     def adopt_cursor(self, cursor: int) -> None:
         """It may also stand lower, where the next settle moves it on."""

@@ -79,6 +79,8 @@ class Pending:
     until_ms: int = 0  # of a delay
     client: int = 0
     charged: bool = False  # a history read on another connection has cost its attempt
+    inherited: bool = False  # its member has connected anew since it got it
+    outlived: bool = False  # and has then only polled, so this did not kill it
     chosen: bool = False  # the client chose the deadline
     nonce: int = 0
     handout: int = 0  # entries with the same number share a claim

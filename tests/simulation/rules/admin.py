@@ -23,6 +23,7 @@ _VALUES: dict[str, list[int | str]] = {
     "backoff": ["none", "fixed 40", "linear 30 70", "exponential 20 2 100"],
     "lapse-backoff": ["none", "none", "fixed 50", "linear 20 60"],
     "learn-visibility": ["yes", "yes", "no"],
+    "poison-isolation": ["yes", "no"],
     "claims-follow": ["timer", "connection"],
     "disconnect-grace-ms": [-1, 0, 40],
     "follow-max-ms": [250, 100_000],

@@ -7,6 +7,7 @@ from hypothesis.stateful import precondition, rule
 
 from felixresp.engine.groups import xclaim
 from felixresp.engine.groups.consumers import learning
+from felixresp.engine.groups.consumers.history import read_history
 from tests.simulation.machine import USERS, WAITED, EngineAndModel
 from tests.simulation.model import polls as model_polls
 from tests.simulation.model import settles as model_settles
@@ -116,7 +117,7 @@ class PollRules(EngineAndModel):
         ask.count, ask.bytes_max = count, bytes_max
 
         read = self.run(
-            lambda: xclaim.history(
+            lambda: read_history(
                 self.group(name),
                 self.member(name, ask),
                 after,

@@ -13,6 +13,7 @@ CLAIMED, DELAYED, OWED = "claimed", "delayed", "owed"
 SUSPENDED = "suspended"
 HELD = CLAIMED, DELAYED, SUSPENDED  # These hold their key.
 VISIBILITY_MS = 1000
+PERIOD_MS = 30_000  # Of single replies.
 Fields = dict[str, str]
 
 
@@ -24,6 +25,7 @@ class Pending:
     attempts: int = 0
     handout: int = 0
     redriven: bool = False
+    nacked: bool = False  # A nack ended its latest attempt; SILENT ends none.
 
 
 @dataclass
@@ -38,6 +40,7 @@ class Limits:
     breaker: tuple[int, int] | None = None
     max_age_ms: int = 0
     max_attempts: int = 0
+    poison_isolation: str = "yes"
 
     def words(self) -> list[str]:
         words = []
@@ -73,6 +76,7 @@ class Group:
     failures: int = 0
     probe_ms: int | None = None  # While the breaker is open.
     probe: int | None = None
+    first_single_ms: int | None = None
 
     def having(self, *states: str) -> set[int]:
         return {id_ for id_, item in self.pending.items() if item.state in states}
@@ -99,6 +103,18 @@ class Group:
     def is_exhausted(self, id_: int) -> bool:
         attempts = self.pending[id_].attempts if id_ in self.pending else 0
         return 0 < self.limits.max_attempts <= attempts
+
+    def goes_alone(self, id_: int) -> bool:
+        """Its next attempt is the last, and no nack has ended the one before."""
+        item, limits = self.pending.get(id_), self.limits
+        if item is None or item.nacked or limits.poison_isolation == "no":
+            return False
+        return 3 <= limits.max_attempts == item.attempts + 1
+
+    def period_may_be_over(self, now_ms: int) -> bool:
+        """Few runs last so long. The other model knows when a period ends."""
+        first_ms = self.first_single_ms
+        return first_ms is not None and now_ms >= first_ms + PERIOD_MS
 
     # --- who may go
 
@@ -146,6 +162,18 @@ class Group:
     def lane(self, key: str) -> set[int]:
         return {id_ for id_ in self.new | self.owed if self.key(id_) == key}
 
+    def may_be_next(self, id_: int, now_ms: int) -> bool:
+        """The owed entry is its lane's first retry, and no open lane ranks higher."""
+        if id_ not in self.entries:  # A lane notices that only when it takes the entry.
+            return self.limits.has_lanes
+        key = self.key(id_)
+        if self.key_is_full(key, with_deleted=False) or self.rate_is_used(now_ms, key):
+            return False
+        lane = self.lane(key)
+        first = min(lane & self.owed, key=lambda other: (-self.rank(other), other))
+        rank = max(map(self.rank, lane))
+        return id_ == first and all(rank >= r for r in self.open_lanes(now_ms).values())
+
     def keeps_its_key(self, id_: int) -> bool:
         """In strict order, nothing new overtakes a retry."""
         is_strict = bool(self.key(id_)) and self.limits.key_max_in_flight == 1
@@ -187,7 +215,7 @@ class Group:
     def suspend(self, id_: int, until_ms: int) -> None:
         item = self.pending[id_]
         item.attempts -= 1
-        item.state, item.until_ms = SUSPENDED, until_ms
+        item.state, item.until_ms, item.nacked = SUSPENDED, until_ms, True
         if id_ not in self.once_suspended:
             self.failures, self.probe_ms, self.probe = 0, None, None
         self.once_suspended.add(id_)
@@ -211,6 +239,7 @@ class Group:
                 item.state = OWED
             elif item.state == CLAIMED and item.until_ms <= now_ms:
                 lapsed.add(item.handout)
+                item.nacked = False
                 self.retry(id_)
         for _ in lapsed:
             self.count_failure(now_ms)
@@ -218,6 +247,7 @@ class Group:
     def restart(self) -> None:
         self.failures, self.probe_ms = 0, None
         self.refundable, self.probe = {}, None
+        self.first_single_ms = None
 
 
 @dataclass

@@ -84,6 +84,24 @@ BUGS = (
         "if not group.starved and (not limits.is_blocked()",
     ),
     (
+        "a last attempt joins the new entries of other lanes",
+        "groups/lanes/choice.py",
+        "if self.ids or self._missing:",
+        "if self._missing:",
+    ),
+    (
+        "a rate turns poison isolation off",
+        "groups/lanes/planning.py",
+        "due, limit, self._bytes_left, isolation)",
+        "due, limit, self._bytes_left)",
+    ),
+    (
+        "any retry ends a reply",
+        "groups/lanes/choice.py",
+        "if isolation.is_closed:",
+        "if isolation.has_jobs:",
+    ),
+    (
         "an old entry is handed out",
         "groups/lanes/expiry.py",
         "return wall_ms - group.settings.group_max_age_ms << 64",

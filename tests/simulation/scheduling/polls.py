@@ -8,7 +8,13 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from tests.simulation.promises import Promise, require
-from tests.simulation.scheduling.model import CLAIMED, VISIBILITY_MS, Group, Pending
+from tests.simulation.scheduling.model import (
+    CLAIMED,
+    OWED,
+    VISIBILITY_MS,
+    Group,
+    Pending,
+)
 
 
 @dataclass
@@ -48,6 +54,7 @@ class Poll:
 
     def check(self, ids: list[int], count: int) -> None:
         group, now_ms = self.group, self.now_ms
+        is_single = self._check_alone(ids)
         for id_ in ids:
             self._check_allowed(id_)
             self._check_order(id_)
@@ -56,8 +63,22 @@ class Poll:
             elif self.turns is not None:  # A probe is its key's turn too.
                 self.turns.standing.pop(group.key(id_), None)
             self._hand_out(id_)
-        if self.turns is not None and len(ids) < count:
-            require(Promise.NOTHING_HELD_BACK, not group.may_hand_out(now_ms), group)
+        if self.turns is not None and len(ids) < count and not is_single:
+            last = filter(group.goes_alone, group.having(OWED))
+            is_cut = bool(ids) and any(group.may_be_next(id_, now_ms) for id_ in last)
+            is_all = is_cut or not group.may_hand_out(now_ms)
+            require(Promise.NOTHING_HELD_BACK, is_all, group)
+
+    def _check_alone(self, ids: list[int]) -> bool:
+        """Returns whether the reply is a last attempt's own."""
+        group = self.group
+        if not any(map(group.goes_alone, ids)):
+            return False
+        if group.first_single_ms is None:
+            group.first_single_ms = self.now_ms
+        if not group.period_may_be_over(self.now_ms):
+            require(Promise.LAST_ALONE, len(ids) == 1, ids)
+        return len(ids) == 1
 
     def _check_allowed(self, id_: int) -> None:
         group, now_ms = self.group, self.now_ms

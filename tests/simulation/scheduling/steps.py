@@ -85,7 +85,8 @@ def _configure(world: World, name: str, group: Group) -> None:
         key_rate=choice([None, None, (1, 100), (2, LONGEST_WINDOW_MS)]),
         breaker=group.limits.breaker,
         max_age_ms=choice([0, 0, 0, 900]),
-        max_attempts=group.limits.max_attempts or choice([0, 3]),
+        max_attempts=group.limits.max_attempts or choice([0, 3, 3]),
+        poison_isolation=choice(["yes", "yes", "yes", "no"]),
     )
     reply = world.call("XGROUP", "CONFIG", "SET", KEY, name, *group.limits.words())
     same(Promise.SAME_REPLY, reply, "OK")
@@ -163,8 +164,28 @@ def set_cron(world: World) -> None:
 
 
 def poll(world: World) -> None:
+    _poll(world, *_group(world), world.random.choice([1, 1, 2, 5]))
+
+
+def lose_batches(world: World) -> None:
+    """Workers die with what they got, until last attempts meet new entries."""
     name, group = _group(world)
-    count, no_ack = world.random.choice([1, 1, 2, 5]), False
+    was_settled = world.settled  # Otherwise the look-ahead may lag, whatever fires.
+    for attempt in range(group.limits.max_attempts):
+        if attempt:
+            add(world)
+            world.note_commit()
+            world.log.append(f"wait {VISIBILITY_MS} ms")
+            _pass(world, VISIBILITY_MS)
+        if not was_settled:
+            world.settled = False
+            world.turns.clear()
+        _poll(world, name, group, 5)
+        world.note_commit()
+
+
+def _poll(world: World, name: str, group: Group, count: int) -> None:
+    no_ack = False
     if group.limits.breaker is None and world.random.random() < 0.5:
         no_ack = world.random.random() < 0.2
         words = "GROUP", name, "c", "COUNT", count, *["NOACK"] * no_ack
@@ -181,6 +202,7 @@ def poll(world: World) -> None:
     exact = _follow_dropped(world, name, group) and world.settled
     turns = world.turns.setdefault(name, Turns()) if exact else None
     world.serial += 1
+    world.counts["last attempts to isolate"] += sum(map(group.goes_alone, ids))
     Poll(group, world.node.now_ms, world.serial, no_ack, turns).check(ids, count)
     world.counts["handed out"] += len(ids)
     world.counts["polls checked exactly"] += exact
@@ -269,6 +291,7 @@ def nack(world: World) -> None:
             if name in world.turns:
                 world.turns[name].give_back(group.limits.key(item.fields))
         else:
+            item.nacked = True
             group.count_failure(now_ms)
         if mode == "FATAL":
             group.kill(id_)
@@ -301,6 +324,7 @@ def autoclaim(world: World) -> None:
     same(Promise.KEY_LIMIT, set(map(parse_id, reply[1])), claimed & set(group.entries))
     for id_ in claimed:
         group.refundable.pop(id_, None)
+        group.pending[id_].nacked = False
         group.pending[id_].until_ms = world.node.now_ms + VISIBILITY_MS
         if id_ not in group.entries:
             group.finish(id_)
@@ -441,6 +465,7 @@ def _begin_anew(world: World, *, claims_kept: bool) -> None:
         group.restart()
         for id_ in () if claims_kept else group.having(CLAIMED):
             group.pending[id_].state = OWED
+            group.pending[id_].nacked = False
 
 
 WEIGHTS = {
@@ -452,6 +477,7 @@ WEIGHTS = {
     wait: 8,
     checkpoint: 4,
     ack_and_add: 2,
+    lose_batches: 2,
     poll_expired: 4,
     redrive: 3,
     delete: 2,
