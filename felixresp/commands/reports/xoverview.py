@@ -333,6 +333,8 @@ class _Overview:
                 if in_full:
                     row.keep(status)
                     row.holds.append(hold_of(status))
+                    if status.dead_letters:
+                        yield status.find_joint_death() // _LOOKS
             looks = len(group.consumers) + min(len(group.tallies), LOOKS_MAX)
             yield 1 + looks // _LOOKS
         if not stream.groups:
@@ -467,7 +469,7 @@ class _Overview:
         recovery_ms = status.last_recovery_ms
         yield b"last-recovery", recovery_ms and ctx.on_the_wall(recovery_ms)
         yield b"failing-deliveries", status.failing_deliveries
-        death = status.find_joint_death()
+        death = status.joint_death
         yield b"died-together", death.jobs
         yield b"advised-backoff", advised_backoff(group, death)
 

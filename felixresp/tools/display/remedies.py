@@ -12,9 +12,9 @@ Remedy = tuple[str, str]  # A text, and its command.
 
 def remedies(stream: Stream, group: Group, now: int) -> Sequence[Remedy]:
     return (
+        *jitter(stream, group),
         *_mode_redis(stream, group, now),
         *_longer_claims(stream, group),
-        *jitter(stream, group),
     )
 
 

@@ -3,6 +3,8 @@
 import pytest
 
 from felixresp.engine.groups.stored.eviction import evict
+from felixresp.tasks.errors import WorkerLost
+from felixresp.worker.failures import Failure
 from tests.commands.stock_workers.jobs import TIMEOUT_MS, Jobs
 from tests.support.replies import as_dict
 from tests.support.waiting import until
@@ -91,6 +93,15 @@ def test_nacked_jobs_do_not_die_together():
     jobs.send("XNACK s g FAIL IDS 2 1 2")
 
     assert (jobs.row().dead_letters, jobs.row().died_together) == (2, 0)
+
+
+@pytest.mark.parametrize(("error", "together"), [(WorkerLost, 2), (ValueError, 0)])
+def test_tasks_of_a_killed_worker_die_together_on_the_next_one(error, together):
+    jobs = last_attempts("aa")
+    reason = Failure(error("the worker died")).reason
+    jobs.show([*b"XNACK s g FATAL IDS 2 1 2 REASON".split(), reason])
+
+    assert (jobs.row().dead_letters, jobs.row().died_together) == (2, together)
 
 
 def test_no_backoff_is_advised_that_would_not_apply():

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 _JITTERED_BACKOFF: Final = b"exponential 10000 2 300000 1"
 _EXPIRED: Final = (b"lapse", b"disconnect")  # How such attempts end.
+_WORKER_LOST: Final = b"WorkerLost:"
 _TOGETHER_MS: Final = 1000  # Single replies in a row expire a little apart.
 _LOOKS_MAX: Final = 1000  # A reply without COUNT.
 
@@ -35,6 +36,13 @@ def latest_joint_death(group: Group) -> JointDeath:
     if letters.joint_death is None:
         letters.joint_death = _search(group)
     return letters.joint_death
+
+
+def search_cost(group: Group) -> int:
+    """The most dead letters that latest_joint_death() would look at."""
+    letters = group.dead_letters
+    is_cached = letters.joint_death is not None
+    return 0 if is_cached else 2 * min(len(letters.listed), _LOOKS_MAX)
 
 
 def _search(group: Group) -> JointDeath:
@@ -75,5 +83,8 @@ def _expired(group: Group, letters: Iterable[DeadLetter]) -> list[DeadLetter]:
 
 
 def _last_end(group: Group, letter: DeadLetter) -> bytes:
-    history = group.histories.get(letter.id)
-    return history[-1].how if history and letter.cause == b"attempts" else b""
+    history = group.histories.get(letter.id, ())
+    if letter.cause != b"attempts":
+        # Task workers count attempts themselves: the next one rejects such a job.
+        history = history[:-1] if letter.reason.startswith(_WORKER_LOST) else ()
+    return history[-1].how if history else b""

@@ -13,7 +13,11 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.dlq.limit import blocks_at_limit, is_overfull
 from felixresp.engine.groups.lanes.reports import first_passed_over
-from felixresp.engine.groups.stats.joint_deaths import JointDeath, latest_joint_death
+from felixresp.engine.groups.stats.joint_deaths import (
+    NO_JOINT_DEATH,
+    latest_joint_death,
+    search_cost,
+)
 from felixresp.engine.groups.stats.refetches import refetched_job
 from felixresp.engine.groups.stats.trouble import failing, longest_run, oldest_pending
 from felixresp.engine.ids import MAX_ID, EntryID
@@ -92,6 +96,7 @@ class GroupStatus:
         "finished_rate",
         "group",
         "in_progress",
+        "joint_death",
         "longest_id",
         "longest_ms",
         "new_ms",
@@ -145,6 +150,7 @@ class GroupStatus:
             self.failing_id, self.failing_ms = failing(group, now_ms)
         duplicates = group.activity.duplicates
         self.ran_twice = 0 if duplicates is None else duplicates.count(group, now_ms)
+        self.joint_death = NO_JOINT_DEATH  # Until find_joint_death().
         self.state = self._find_state(now_ms)
 
     @property
@@ -168,9 +174,12 @@ class GroupStatus:
         leases, as Celery's are, which send CLAIM only for the delivery counts."""
         return self.group.activity.last_recovery_ms if self.group.limits is None else 0
 
-    def find_joint_death(self) -> JointDeath:
-        counts = self.group.evicted_counts
-        return latest_joint_death(self.group) if counts is None else counts.joint_death
+    def find_joint_death(self) -> int:
+        """Return how many dead letters that has looked at, at most."""
+        group, counts = self.group, self.group.evicted_counts
+        looks = search_cost(group)
+        self.joint_death = counts.joint_death if counts else latest_joint_death(group)
+        return looks
 
     def count_workers(self) -> int:
         """Count the connected consumers. A dead worker's consumer stays for a day."""
