@@ -10,6 +10,7 @@ from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID, MIN_ID
 from tests.simulation.model import state as naive
+from tests.simulation.model.poison import left_out
 from tests.simulation.model.polls import idle_enough
 from tests.simulation.model.words import CLAIMED, DELAYED, OWED, SUSPENDED, Ask, Pending
 from tests.simulation.promises import Promise, require, same
@@ -172,6 +173,7 @@ def check_polled(before: naive.Group, ask: Ask, ids: Sequence[int]) -> None:
     if not before.leases:  # to Redis all above the head is new
         ids, items = [i for i in ids if i not in idle], {}
     mine = {i for i, item in items.items() if _is_kept(item, ask)}
+    mine |= items.keys() & left_out(before, ask)
     require(Promise.RESERVED_ONCE, len(set(ids)) == len(ids), ids)
     early = [i >> 64 for i, item in items.items() if item.until_ms]
     require(Promise.DELAY_NOT_EARLY, not early, early)

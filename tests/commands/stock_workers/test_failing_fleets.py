@@ -71,7 +71,7 @@ def test_all_workers_and_faults():
         check(case)
 
     right = Counter(case.fault for case in CASES if play(case).is_right)
-    assert sum(right[fault] for fault in POISONS) >= 439
+    assert sum(right[fault] for fault in POISONS) >= 441
     assert sum(right[fault] for fault in ACCIDENTS) >= 318
 
 

@@ -147,6 +147,34 @@ def test_the_next_poison_job_gets_a_whole_period():
         jobs.advance(10_000)
 
 
+def test_so_does_one_after_a_period_whose_jobs_were_acknowledged_late():
+    jobs = failed(2, "visibility-timeout-ms 10000")
+    assert jobs.read("a") == [1]
+    jobs.advance(5000)
+    jobs.send("XACK s g 1 2\n XADD s 3 n 3\n XADD s 4 n 4\n XADD s 5 n 5")
+
+    for expected in [3, 4, 5], [3, 4, 5], [3], [4], [5]:
+        assert jobs.read("a") == expected
+        jobs.advance(10_000)
+
+
+def test_polls_bring_what_a_short_history_has_left_out():
+    jobs = Jobs(2, "st")
+    jobs.send("XGROUP CONFIG SET s g max-attempts 3")
+    jobs.send("CONFIG SET group-visibility-timeout-ms 600000")
+    read_both(jobs, "s t > >")
+    for _ in range(2):
+        restart(jobs, 31_000)
+        history = read_both(jobs, "s t 0 0")
+
+    assert history == [("s", [1]), ("t", [])]
+    assert jobs.read("a") == []
+    jobs.send("XACK s g 1")
+    assert read_both(jobs, "s t > >") == [("s", [2])]
+    assert read_both(jobs, "s t > >") == [("t", [1, 2])]
+    assert jobs.read("a") + jobs.read("a", key="t") == []
+
+
 def test_a_busy_stream_neither_joins_nor_starves_a_last_attempt():
     jobs = failed(2, keys="st")
     jobs.send("XADD t 3 n 3\n XADD s 3 n 3")

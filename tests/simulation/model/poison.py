@@ -49,7 +49,11 @@ class Reply:
             since_ms = ended[-1].ended_ms
         else:
             return False
-        if since_ms <= group.single_until_ms <= ask.now_ms:
+        began_ms = group.single_until_ms - max(group.visibility_ms, PERIOD_MS)
+        if (
+            item.first_ms <= began_ms
+            and since_ms <= group.single_until_ms <= ask.now_ms
+        ):
             group.met.add("waited out the period")
             return False
         return True
@@ -62,6 +66,20 @@ def _some_wait(group: Group) -> bool:
 def may_have_killed(group: Group, ask: Ask, item: Pending) -> bool:
     """The connection that got it is gone, and its worker was not seen to go on."""
     return item.client not in group.connections[ask.member] and not item.outlived
+
+
+def left_out(group: Group, ask: Ask) -> list[int]:
+    """After a short history, polls bring the other claims from before the restart."""
+    if not (ask.client and group.leases and ask.member in group.cut_short):
+        return []
+    ids = []
+    for id_ in group.held(ask.member):
+        item = group.pending[id_]
+        if item.inherited and may_have_killed(group, ask, item):
+            ids += [] if item.reserved_for else [id_]
+        elif group.spent(id_):  # those behind a running last attempt wait
+            break
+    return ids
 
 
 def counts_restart(group: Group, ask: Ask) -> bool:

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.simulation.model.poison import Reply, counts_restart, may_have_killed
+from tests.simulation.model.poison import (
+    Reply,
+    counts_restart,
+    left_out,
+    may_have_killed,
+)
 from tests.simulation.model.state import Group
 from tests.simulation.model.words import (
     CLAIMED,
@@ -30,6 +35,7 @@ def attach(group: Group, ask: Ask) -> None:
         group.since[ask.member] = ask.now_ms
         _set_left(group, ask.member, -1)
         group.have_read_history.discard(ask.member)
+        group.cut_short.discard(ask.member)
         for id_ in group.held(ask.member):
             group.pending[id_].inherited = True
     group.pollers.discard((ask.member, ask.client))
@@ -134,6 +140,7 @@ def _choose(group: Group, ask: Ask, reply: Reply) -> tuple[list[int], int, int]:
         return len(given)
 
     kept = [i for i in group.held(ask.member) if _is_kept(group, i, ask)]
+    kept += left_out(group, ask)
     reserved = again = read(kept, room, b"reclaim")
     if not ask.no_ack and reserved < room:
         group.capped += left <= 0
@@ -201,6 +208,8 @@ def history(group: Group, ask: Ask, after: int) -> list[tuple[int, bytes | None]
         room -= expired
         read.append((id_, group.entries[id_]))
     group.have_read_history.add(ask.member)
+    if reply.is_closed:
+        group.cut_short.add(ask.member)
     reply.send()
     return read
 

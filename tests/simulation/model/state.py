@@ -62,6 +62,7 @@ class Group:
     worked: set[bytes] = field(default_factory=set)  # they were handed something
     pollers: set[tuple[Member, int]] = field(default_factory=set)  # by XREADGROUP >
     have_read_history: set[Member] = field(default_factory=set)  # since they connected
+    cut_short: set[Member] = field(default_factory=set)  # such a read of theirs was
     charged_ms: dict[Member, int] = field(default_factory=dict)  # by such a read
     single_until_ms: int = 0  # the end of the period of single replies
     met: set[str] = field(default_factory=set)  # for the counts of a long run

@@ -57,7 +57,10 @@ def read_history(  # noqa: PLR0913 - the arguments of XREADGROUP id
     bytes_max: int = UNBOUNDED_BYTES,
     shared: SharedReply | None = None,
 ) -> list[tuple[EntryID, bytes | None]]:
-    """Return the entries above ``after``, as (ID, entry or None if deleted)."""
+    """Return the entries above ``after``, as (ID, entry or None if deleted).
+
+    ``bytes_max`` is 0 if another stream's last attempt has the reply.
+    """
     expire(group, now_ms)
     read: list[tuple[EntryID, bytes | None]] = []
     if member.consumer.pending:
@@ -75,6 +78,8 @@ def read_history(  # noqa: PLR0913 - the arguments of XREADGROUP id
         _record(group, member, plan, now_ms, client_id)
         isolation.commit()
         read = plan.read
+        if isolation.is_closed or not bytes_max:
+            member.is_history_cut = True
     member.has_read_history = True
     return read
 
@@ -101,10 +106,8 @@ def _plan(  # noqa: PLR0913 - the arguments of XREADGROUP id
             continue
         charge = is_expired or (not handout.charged and handout.client_id != client_id)
         if counts_restart and not (charge or isolation.has_jobs or plan.spent):
-            charge = handout.rank < member.since_rank and _may_have_died(
-                member, handout
-            )
-        starts_anew = is_expired or (charge and _may_have_died(member, handout))
+            charge = member.has_restarted_since(handout)
+        starts_anew = is_expired or (charge and member.may_have_died_with(handout))
         exhausted = charge and is_spent(group, tally)
         if exhausted and not may_be_gone(group.stream, id_):  # No need to read it.
             plan.spent.append(id_)
@@ -134,12 +137,6 @@ def _plan(  # noqa: PLR0913 - the arguments of XREADGROUP id
             bytes_max -= len(entry)
             isolation.has_jobs = True
     return plan
-
-
-def _may_have_died(member: Member, handout: HandOut) -> bool:
-    """Otherwise the worker that got the claim merely uses several connections."""
-    is_closed = handout.client_id not in member.connections
-    return is_closed and handout.rank > member.outlived_rank
 
 
 def _counts_restart(group: Group, member: Member, now_ms: int) -> bool:

@@ -15,13 +15,14 @@ from felixresp.engine.changes import (
     Finished,
     HandedBack,
 )
-from felixresp.engine.groups.claims import follow_deadline, still_claimed
+from felixresp.engine.groups.claims import follow_deadline, is_spent, still_claimed
 from felixresp.engine.groups.consumers.handouts import (
     DEFAULT_USER,
     NOT_DISCONNECTED,
     Consumer,
     Member,
 )
+from felixresp.engine.groups.consumers.held import held_from
 from felixresp.engine.groups.consumers.learning import forget, needs_learned
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
@@ -114,7 +115,7 @@ def reclaim(group: Group, member: Member, client_id: int) -> None:
 
 
 def reserved_for(group: Group, member: Member, client_id: int) -> Iterator[EntryID]:
-    """Yield the IDs reserved for the connection, ascending."""
+    """Yield the IDs reserved for the connection, then those that were left out."""
     attachment = member.connections.get(client_id)
     if attachment is None:
         return
@@ -124,6 +125,27 @@ def reserved_for(group: Group, member: Member, client_id: int) -> Iterator[Entry
     for id_ in reversed(ids):
         if reserved.get(id_) == client_id:
             yield id_
+    if member.is_history_cut and group.mode.leases:
+        yield from _left_out(group, member)
+
+
+def _left_out(group: Group, member: Member) -> Iterator[EntryID]:
+    """Yield the claims from before a restart that a short history has left out.
+
+    Many workers read their history only once, and these would wait for their deadline.
+    """
+    are_any = False
+    for id_ in held_from(group, member.consumer, 0):
+        handout = group.pending[id_]
+        if handout.member is not member or not group.is_claimed(id_):
+            continue
+        if member.has_restarted_since(handout):
+            are_any = True
+            if id_ not in group.reserved:
+                yield id_
+        elif is_spent(group, group.tally(id_)):
+            return  # The last attempt still runs, and may cost them another attempt.
+    member.is_history_cut = are_any
 
 
 def detach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
@@ -233,7 +255,7 @@ def _drop_due(group: Group, order: SweepOrder, now_ms: int) -> bool:
 def _attach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
     if not member.connections:
         member.since_ms, member.since_rank = now_ms, group.ledger.next_rank()
-        member.has_read_history = False
+        member.has_read_history = member.is_history_cut = False
         if group.mode.leases:
             _set_disconnected(group, member, NOT_DISCONNECTED)
     group.ledger.connections.add(client_id, group, member)

@@ -106,7 +106,7 @@ class Isolation:
         if self._were_waiting and not _any_waiting(group):
             group.isolates_until_ms = 0  # The next poison job gets a whole period.
         elif self._is_single and now_ms >= group.isolates_until_ms:
-            group.isolates_until_ms = now_ms + max(group.visibility_ms, _PERIOD_MIN_MS)
+            group.isolates_until_ms = now_ms + _period_ms(group)
 
     def _goes_alone(self, id_: EntryID) -> bool:
         group = self._group
@@ -122,8 +122,14 @@ class Isolation:
         until_ms = group.isolates_until_ms
         if not until_ms or self._now_ms < until_ms:
             return True
-        # A stored time is in the future if the clock was set back.
-        return until_ms < waits_since_ms <= self._now_ms
+        # Only a later job begins a new period: one that failed after the last period,
+        # or was new after its start. Stored times may be in the future.
+        is_new = tally.first_ms > until_ms - _period_ms(group)
+        return (is_new or waits_since_ms > until_ms) and waits_since_ms <= self._now_ms
+
+
+def _period_ms(group: Group) -> int:
+    return max(group.visibility_ms, _PERIOD_MIN_MS)
 
 
 def _any_waiting(group: Group) -> bool:
