@@ -24,7 +24,7 @@ from felixresp.commands.streams.delivery import fair_share
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.consumers.members import reclaim
-from felixresp.engine.groups.dlq.isolation import ATTEMPTS_MIN, should_run_alone
+from felixresp.engine.groups.dlq.isolation import should_run_alone
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.expiry import expire_relayed
 from felixresp.engine.groups.modes import MODES
@@ -143,7 +143,7 @@ def _entries(
         ]
         if expired and id_ in expired:
             meta.append((b"expired", 1))
-        elif attempts >= ATTEMPTS_MIN and should_run_alone(group, id_):
+        elif should_run_alone(group, id_, attempts):
             meta.append((b"isolate", 1))
         reply.append([format_id(id_), decode_fields(raw), Map(meta)])
     return reply

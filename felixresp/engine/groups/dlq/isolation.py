@@ -14,7 +14,7 @@ from felixresp.engine.groups.consumers.handouts import NACKS, Attempt
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 
-ATTEMPTS_MIN: Final = 3  # With fewer, every dead worker would cause single replies.
+_ATTEMPTS_MIN: Final = 3  # With fewer, every dead worker would cause single replies.
 _PERIOD_MIN_MS = 30_000
 
 
@@ -22,14 +22,13 @@ def isolates(group: Group) -> bool:
     return group.settings.group_poison_isolation == "yes"
 
 
-def should_run_alone(group: Group, id_: EntryID) -> bool:
+def should_run_alone(group: Group, id_: EntryID, attempt: int) -> bool:
     """Whether the attempt that was just delivered is such a last one, in any reply."""
-    is_last = _is_last(group, group.tally(id_).attempts)
-    return is_last and _attempt_without_nack(group, id_) is not None
+    return _is_last(group, attempt) and _attempt_without_nack(group, id_) is not None
 
 
 def _is_last(group: Group, attempt: int) -> bool:
-    is_last = ATTEMPTS_MIN <= attempt == group.settings.group_max_attempts
+    is_last = _ATTEMPTS_MIN <= attempt == group.settings.group_max_attempts
     return is_last and isolates(group)
 
 
