@@ -251,21 +251,34 @@ def test_one_slow_job_repeats_only_its_own_batch():
     assert 100 < runs <= 103
 
 
-@pytest.mark.parametrize(
-    ("isolation", "acks", "dead"),
-    [("no", 2, 1), ("no", 0, 50), ("yes", 2, 0), ("yes", 0, 1)],
-)
-@pytest.mark.parametrize("attempts", [5, 6])
-def test_a_deploy_buries_no_job_that_only_waited(isolation, acks, dead, attempts):
-    jobs, done = Jobs(50), 0
+def after_deploys(attempts, acks, isolation):
+    jobs = Jobs(50)
     jobs.send(f"CONFIG SET group-max-attempts {attempts}")
     jobs.send(f"CONFIG SET group-poison-isolation {isolation}")
     for name in range(attempts):
         for number in jobs.read(name)[:acks]:
             jobs.advance(1000)
-            done += jobs.show(f"XACK s g {number}")
+            jobs.send(f"XACK s g {number}")
         jobs.disconnect()
         jobs.advance(TIMEOUT_MS)
+    return jobs
 
-    assert len(jobs.read("f")) == 50 - done - dead
+
+@pytest.mark.parametrize(
+    ("attempts", "acks", "left", "dead"),
+    [(5, 2, 41, 0), (5, 0, 49, 1), (6, 2, 39, 0), (6, 0, 49, 1)],
+)
+def test_with_isolation_the_last_deploy_interrupts_one_job(attempts, acks, left, dead):
+    jobs = after_deploys(attempts, acks, "yes")
+
+    assert len(jobs.read("f")) == left
+    assert jobs.show("XDLQ LEN s g") == dead
+
+
+@pytest.mark.parametrize(("acks", "dead"), [(2, 1), (0, 50)])
+@pytest.mark.parametrize("attempts", [5, 6])
+def test_a_deploy_buries_no_job_that_only_waited(acks, dead, attempts):
+    jobs = after_deploys(attempts, acks, "no")
+
+    assert len(jobs.read("f")) == 50 - attempts * acks - dead
     assert jobs.show("XDLQ LEN s g") == dead
