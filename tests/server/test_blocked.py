@@ -395,3 +395,37 @@ def test_a_paused_group_sets_no_timer_for_claims(
     client.call("XGROUP", "RESUME", "s", "g")
 
     assert claims_of(waiter.read()) == [(b"1-1", 1)]
+
+
+def test_a_node_that_outlived_its_wait_holds_nobody_up(running: RunningServer) -> None:
+    client = running.connect()
+    client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+    _, live = (wait_in_group(running, name) for name in ("lost", "live"))
+
+    def lose_the_node(server: Server) -> None:
+        connection = next(each for each in server.connections() if each.waiter)
+        connection.waiter.clear()
+        connection.kill()
+
+    running.look(lose_the_node)
+    client.call("XADD", "s", "1-1", "f", "v")
+
+    assert ids(live.read()) == [b"1-1"]
+    assert not running.look(lambda server: server.waiters.keys)
+
+
+@pytest.mark.parametrize("line", ["BLPOP s 0", "XREAD BLOCK 0 STREAMS s $"])
+def test_the_walk_over_a_circular_queue_ends(running: RunningServer, line: str) -> None:
+    for _ in range(2):
+        running.connect().send(*line.split())
+    running.until_blocked(2)
+
+    def walk(server: Server) -> int:
+        key = server.waiters.keys[0, b"s"]
+        (queue,) = key.queues[None]
+        queue.last.after = queue.first
+        for connection in server.connections():
+            connection.waiter.parked, connection.waiter = False, None
+        return len(list(key.candidates()))
+
+    assert running.look(walk) == 2

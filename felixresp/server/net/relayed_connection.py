@@ -95,8 +95,8 @@ class RelayedConnection(Connection):
         self.port_kind = PortKind.PLAIN
         self.choose_path()
         self.enforce_protected_mode()
+        server.renumber(self, int(client_id))
         if not self.closing:
-            server.renumber(self, int(client_id))
             self.router_mark, self.output.to_router = self._mark, True
             # It reveals no data, so it need not wait for a commit.
             self.transport.write(routed.report(server, self))

@@ -27,6 +27,7 @@ from felixresp.engine.groups.consumers.learning import forget, needs_learned
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 
+ROUTER_SHIFT = 32  # A client ID's higher bits name the router that gave it, if any.
 _STARTING_MS = 60_000  # Time for clients to reconnect after startup.
 _SWEEP_MS = 1000  # Minimum interval between sweeps for unused consumers.
 # An expired consumer that is still connected or holds entries is rechecked this many
@@ -106,12 +107,17 @@ def reclaim(group: Group, member: Member, client_id: int) -> None:
     ids = [
         id_
         for handout in member.handouts()
-        if handout.client_id < client_id
+        if _is_older(handout.client_id, client_id)
         for id_ in still_claimed(group, handout)
-        if group.reserved.get(id_, 0) < client_id
+        if _is_older(group.reserved.get(id_, 0), client_id)
     ]
     group.reserved.update(dict.fromkeys(ids, client_id))
     attachment.reserved = sorted(ids, reverse=True)
+
+
+def _is_older(other_id: int, client_id: int) -> bool:
+    """Only the IDs of one router are ordered. Otherwise the later RECLAIM wins."""
+    return other_id < client_id or other_id >> ROUTER_SHIFT != client_id >> ROUTER_SHIFT
 
 
 def reserved_for(group: Group, member: Member, client_id: int) -> Iterator[EntryID]:
