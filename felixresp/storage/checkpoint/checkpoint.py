@@ -34,6 +34,7 @@ from felixresp.engine.value import Value
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.image import Pause, Reader, WriteFailed
 from felixresp.storage.formats.records import State, ValueSnapshot
+from felixresp.system.base_loop import drop_tracebacks
 from felixresp.system.out_of_memory import describe_error
 
 _SLICE = 400  # Records per slice: about a millisecond of work.
@@ -315,6 +316,7 @@ class Checkpoint:
                 self.state, values, self._dropped, self._pause
             )
         except WriteFailed as exc:
+            drop_tracebacks(exc)  # Their frames hold the error, and this snapshot.
             self.failure = exc
         else:
             self.failure = None

@@ -365,7 +365,6 @@ class Checkpointer:
             on_end(checkpoint.state if checkpoint.failure is None else None)
         if checkpoint.failure is not None:
             self._fail(checkpoint.failure)
-            checkpoint.failure = None  # Its traceback refers back to the checkpoint.
             return
         self._forget_failures()
         self._late_ms = None

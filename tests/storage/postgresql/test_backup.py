@@ -12,6 +12,7 @@ from felixresp.storage.base import NoAnswer
 from felixresp.storage.postgresql.checkpoint import record_reads
 from tests.storage.harness import JournalHarness, small
 from tests.storage.postgresql.harness import PostgresHarness
+from tests.support.cycles import no_cycles
 from tests.support.postgresql import execute, query
 from tests.support.waiting import Deadline, until
 
@@ -92,6 +93,13 @@ def test_one_that_is_given_up_ends_its_transaction(harness, database):
 
     harness.loop.run_until_complete(asyncio.sleep(0))
     until(lambda: not query(database, SNAPSHOTS))
+
+
+def test_one_that_fails_leaves_no_cycle(harness, database):
+    execute(database, "delete from felixresp.record where part = 'state'")
+
+    with no_cycles(), pytest.raises(NoAnswer):
+        next(chunks(harness))
 
 
 def test_a_postgresql_that_lost_the_checkpoint_gives_none(harness, database):

@@ -62,6 +62,7 @@ class BackupReader:
             raise NoAnswer(msg) from error
         finally:
             reading.cancel()
+            del reading  # It holds the error, whose traceback holds this frame.
             self._link.close()
 
     async def _begin(self) -> list[tuple[str, list[Any]]]:
