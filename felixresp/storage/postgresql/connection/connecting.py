@@ -17,8 +17,10 @@ import asyncpg
 
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.backoff import Backoff
+from felixresp.storage.postgresql.connection.cycles import without_cycles
 from felixresp.storage.postgresql.connection.password_file import Password
 from felixresp.storage.postgresql.connection.url import BadOption, Url
+from felixresp.system.base_loop import drop_tracebacks
 from felixresp.system.out_of_memory import describe_error
 
 if TYPE_CHECKING:
@@ -181,7 +183,8 @@ class Address:
                 url = Url(before + ",".join(hosts) + after)
                 async with asyncio.timeout(min(timeout_s, url.connect_max_s)):
                     return await self._open_session(url, settings)
-            except TimeoutError:
+            except TimeoutError as error:
+                drop_tracebacks(error)  # They hold the task, which will hold the error.
                 # All hosts share the timeout, and a silent one used it up.
                 hosts = [*hosts[1:], hosts[0]]
                 self._parts = before, hosts, after
@@ -228,12 +231,13 @@ class Address:
         else:
             password = url.password()
         try:
-            return await asyncpg.connect(
+            connecting = asyncpg.connect(
                 url.dsn,
                 password=password.text,
                 ssl=url.system_tls(),
                 server_settings=settings,
             )
+            return await without_cycles(connecting)
         except (FileNotFoundError, PermissionError):
             url.check_tls_files()
             raise

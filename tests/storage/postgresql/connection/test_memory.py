@@ -10,6 +10,7 @@ import redis
 from felixresp.storage.postgresql.connection import backoff
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.io_thread import IOThread
+from felixresp.storage.postgresql.connection.link import Links
 from felixresp.system.base_loop import BaseLoop
 from tests.support.cycles import no_cycles
 from tests.support.postgresql import store_flags
@@ -42,6 +43,58 @@ def test_a_refused_connection_leaves_no_cycle():
         runner.run(connect())  # Imports leave cycles.
         with no_cycles():
             runner.run(connect())
+
+
+def assert_no_cycle(url, job, error=()):
+    """``job`` gets a link, and is a task of its own, as on the I/O thread."""
+
+    async def run():
+        with links.temporary(WAIT_S) as link:
+            (outcome,) = await asyncio.gather(job(link), return_exceptions=True)
+        assert isinstance(outcome, error or str)
+        links.address.backoff.reset()
+        await asyncio.sleep(0)  # Its socket closes then.
+
+    links = Links(Address(url))
+    with asyncio.Runner(loop_factory=BaseLoop) as runner:
+        runner.run(run())  # Imports leave cycles.
+        with no_cycles():
+            runner.run(run())
+
+
+def select(link):
+    return link.execute("select 1")
+
+
+def test_a_wrong_password_leaves_no_cycle(login):
+    login.set_password("new")
+    login.write_password("old")
+
+    assert_no_cycle(login.url, select, ConnectionRefusedError)
+
+
+def test_a_host_that_is_skipped_leaves_no_cycle(postgres):
+    with socket.socket() as closed:
+        closed.bind((HOST, 0))
+        url = postgres.url.replace("@", f"@{HOST}:{closed.getsockname()[1]},")
+
+        assert_no_cycle(url, select)
+
+
+def test_a_silent_host_leaves_no_cycle():
+    with socket.create_server((HOST, 0)) as silent:
+        url = f"postgresql://ann@{HOST}:{silent.getsockname()[1]}/jobs"
+
+        assert_no_cycle(url, lambda link: link.address.connect(0.02, {}), TimeoutError)
+
+
+def test_a_statement_that_times_out_leaves_no_cycle(database):
+    async def hang(link):
+        await select(link)
+        link.silence_s = 0.01
+        await link.execute(f"select pg_sleep({WAIT_S})")
+
+    assert_no_cycle(database, hang, TimeoutError)
 
 
 def test_the_error_of_a_pause_leaves_no_cycle(monkeypatch):
