@@ -26,10 +26,6 @@ from felixresp.system.out_of_memory import describe_error
 
 _SILENCE_S: Final = 15.0
 _SESSION: Final = {
-    # Without statistics the planner would sort the rest of a table for each page.
-    "enable_bitmapscan": "off",
-    "enable_seqscan": "off",
-    "jit": "off",
     "idle_in_transaction_session_timeout": "10min",  # While a slow client reads a page.
 }
 _BEGIN: Final = "begin isolation level repeatable read read only"

@@ -20,9 +20,12 @@ _ROWS: Final = 5000  # Per fetch.
 _BYTES: Final = 4 * MiB  # Per fetch, besides its last row.
 _PREFIXES: Final = 100  # Per fetch.
 
+# Not "key = any", for which PostgreSQL 15 without statistics reads the whole part.
 GET: Final = """
-select key, value from record
-where partition = 0 and part = $1 and key = any($2::bytea[])
+select key, value from unnest($2::bytea[]) as wanted, lateral (
+    select key, value from record
+    where partition = 0 and part = $1 and key = wanted limit 1
+) as found
 """
 # Without an array, whose type asyncpg would look up first on each new connection.
 GET_STATE: Final = """

@@ -101,7 +101,10 @@ select key, value, (
     select coalesce(sum(length(delta.value)), 0) from record as delta
     where delta.partition = 0 and delta.part = 'deltas'
         and delta.key > record.key and delta.key < record.key || $2)
-from record where partition = 0 and part = 'values' and key = any($1::bytea[])
+from unnest($1::bytea[]) as wanted, lateral (
+    select key, value from record
+    where partition = 0 and part = 'values' and key = wanted limit 1
+) as record
 """
 
 _T = TypeVar("_T")

@@ -68,6 +68,11 @@ _SESSION = {
     "tcp_keepalives_interval": "5",
     "tcp_keepalives_count": "3",
     "tcp_user_timeout": "30s",
+    # A plan lasts until the next vacuum or analyze. One that was made for an empty
+    # table, or without statistics, would read or sort all rows in each statement.
+    "enable_seqscan": "off",
+    "enable_bitmapscan": "off",
+    "jit": "off",  # A scan that cannot be avoided now looks costly enough to compile.
 }
 _VERSION_MIN = 15
 _SYNCHRONOUS_COMMIT = "synchronous_commit"
@@ -236,6 +241,7 @@ class Address:
                 password=password.text,
                 ssl=url.system_tls(),
                 server_settings=settings,
+                max_cached_statement_lifetime=0,  # An expiry leaves a reference cycle.
             )
             return await without_cycles(connecting)
         except (FileNotFoundError, PermissionError):

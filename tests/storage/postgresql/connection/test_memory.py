@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import time
 from contextlib import closing, suppress
 
 import pytest
@@ -95,6 +96,18 @@ def test_a_statement_that_times_out_leaves_no_cycle(database):
         await link.execute(f"select pg_sleep({WAIT_S})")
 
     assert_no_cycle(database, hang, TimeoutError)
+
+
+def test_a_statement_that_gets_old_leaves_no_cycle(postgres):
+    async def wait_a_day(link):
+        await link.fetch("select 1")
+        loop = asyncio.get_running_loop()
+        loop.time = lambda: time.monotonic() + 86_400
+        await asyncio.sleep(0.001)  # All earlier timers run first.
+        del loop.time
+        return await select(link)
+
+    assert_no_cycle(postgres.url, wait_a_day)
 
 
 def test_the_error_of_a_pause_leaves_no_cycle(monkeypatch):
