@@ -6,15 +6,18 @@ Nothing else imports asyncpg.
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 import socket
 import ssl
 from collections.abc import Collection, Mapping
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import parse_qs, unquote, urlsplit
 
 import asyncpg
 
+from felixresp.redaction import may_hold_password
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.backoff import Backoff
 from felixresp.storage.postgresql.connection.cycles import without_cycles
@@ -26,6 +29,7 @@ from felixresp.system.out_of_memory import describe_error
 if TYPE_CHECKING:
     from felixresp.storage.postgresql.connection.link import Link
 
+_LOG = logging.getLogger(__name__)
 # Whatever a failing connection or a failing PostgreSQL raises.
 PG_ERRORS: Final = (
     OSError,
@@ -186,6 +190,8 @@ class Address:
         while True:
             try:
                 url = Url(before + ",".join(hosts) + after)
+                for option, remedy in url.ignored():
+                    _warn_once(self.shown, url.database, option, remedy)
                 async with asyncio.timeout(min(timeout_s, url.connect_max_s)):
                     return await self._open_session(url, settings)
             except TimeoutError as error:
@@ -295,6 +301,18 @@ class Address:
 
     def _refuse(self, why: str, remedy: str) -> Unsuitable:
         return Unsuitable(f"{self.shown} {why}; {remedy}")
+
+
+@cache
+def _warn_once(place: str, database: str, option: str, remedy: str) -> None:
+    _LOG.warning(
+        "%s uses the database %s and ignores %s; to keep this store, %s; to use"
+        " another, run felixresp move",
+        place,
+        "(hidden)" if may_hold_password(database) else f'"{database}"',
+        option,
+        remedy,
+    )
 
 
 def _explain_url(error: ValueError) -> str:

@@ -21,6 +21,8 @@ _CONNECT_MAX_S: Final = 5
 _NOT_FOR_ASYNCPG: Final = {*IGNORED, *LACKING, "connect_timeout", "service"}
 _SECURITY: Final = {name: row.variable for name, row in LACKING.items() if row.variable}
 _FROM_SERVICE: Final = {*HONOURED, *_SECURITY, "database"} - {"options"}
+_DATABASE: Final = ("dbname", "database")
+_REMOVE: Final = "remove it"
 _TLS_FILES: Final = {
     "sslrootcert": "root.crt",
     "sslcrl": "root.crl",
@@ -42,7 +44,9 @@ class Url:
         self._parts = urlsplit(text)
         query = dict(parse_qsl(self._parts.query.strip("&"), strict_parsing=True))
         _refuse_lacking(query, "the URL")
-        service = _read_service(query["service"]) if "service" in query else {}
+        self._query = query
+        self._service = _read_service(query["service"]) if "service" in query else {}
+        service = {n: v for n, v in (self._service or {}).items() if n in _FROM_SERVICE}
         _refuse_lacking(service, "the service file")
         self._options = service | query
         for name, variable in _SECURITY.items():
@@ -64,6 +68,46 @@ class Url:
             msg = "connect_timeout takes whole seconds"
             raise BadOption(msg) from None
         return seconds if seconds > 0 else _CONNECT_MAX_S
+
+    @property
+    def database(self) -> str:
+        """The one in use. To asyncpg a path of only / is an empty name, for which
+        PostgreSQL takes the user's."""
+        if self._parts.path:
+            return unquote(self._parts.path[1:]) or self._user
+        name = self._options.get("dbname") or self._options.get("database")
+        return name or self._get("dbname") or self._user
+
+    def ignored(self) -> Iterator[tuple[str, str]]:
+        """What may lead psql to another database, and how to end the warning. It stays
+        ignored, or the stores of earlier releases would not be found."""
+        parts, query, service = self._parts, self._query, self._service or {}
+        if self._service is None:
+            yield f"its service, which is not in {_service_file()}", _REMOVE
+        if "service" not in query and os.environ.get("PGSERVICE"):
+            yield "PGSERVICE", "unset it"
+        if "hostaddr" in service:
+            yield "hostaddr in the service file", _REMOVE
+        elif os.environ.get("PGHOSTADDR"):
+            yield "PGHOSTADDR", "unset it"
+        used = dict.fromkeys(_DATABASE, self.database)
+        if parts.username:
+            used["user"] = self._user
+        if hosts := parts.netloc.rpartition("@")[2]:
+            names, ports = zip(*self._hosts(), strict=True)
+            used["host"] = ",".join(names)
+            used["port"] = ",".join(ports)
+            lacks_port = "port" not in query and not re.search(r":\d+(,|$)", hosts)
+            if lacks_port and _differs(service.get("port"), used["port"]):
+                yield "port in the service file", "write the port in use after the host"
+        for name, value in used.items():
+            if _differs(query.get(name), value):
+                yield f"{name} after the URL's ?", _REMOVE
+        if not (parts.path[1:] or query.keys() & _DATABASE):
+            name = service.get("dbname") or service.get("database", "")
+            if _differs(name or self._get("dbname"), self.database):
+                source = "dbname in the service file" if name else "PGDATABASE"
+                yield source, "write the database in use after the URL's /"
 
     def password(self) -> Password:
         if text := unquote(self._parts.password or "") or self._options.get("password"):
@@ -114,23 +158,30 @@ class Url:
     def _get(self, name: str) -> str:
         return self._options.get(name) or os.environ.get(HONOURED[name], "")
 
+    @property
+    def _user(self) -> str:
+        name = unquote(self._parts.username or "")
+        return name or self._get("user") or getpass.getuser()
+
     def _logins(self) -> Iterator[tuple[str, str, str, str]]:
         """Each host with its port, database and user, as asyncpg chooses them."""
-        parts = self._parts
-        user = unquote(parts.username or "") or self._get("user") or getpass.getuser()
+        parts, user = self._parts, self._user
         database = unquote(parts.path[1:]) or self._options.get("database")
         database = database or self._get("dbname") or user
-        hosts = parts.netloc.rpartition("@")[2]
+        for host, port in self._hosts():
+            if not host or host.startswith("/"):
+                yield "localhost", port, database, user
+            yield host, port, database, user
+
+    def _hosts(self) -> Iterator[tuple[str, str]]:
+        hosts = self._parts.netloc.rpartition("@")[2]
         ports = os.environ.get("PGPORT", "") if hosts else self._get("port")
         for each, default_port in zip(
             (hosts or self._get("host")).split(","), cycle(ports.split(","))
         ):
             if found := _HOST.fullmatch(each):
                 host = unquote(found[1] or found[2] or "")
-                port = found[3] or default_port or "5432"
-                if not host or host.startswith("/"):
-                    yield "localhost", port, database, user
-                yield host, port, database, user
+                yield host, found[3] or default_port or "5432"
 
     def _tls_file(self, name: str) -> str | None:
         default = _in_home(f".postgresql/{_TLS_FILES[name]}")
@@ -151,21 +202,28 @@ def _refuse_lacking(options: Mapping[str, str], source: str) -> None:
             raise BadOption(msg)
 
 
-def _read_service(service: str) -> dict[str, str]:
-    path = os.environ.get("PGSERVICEFILE") or _in_home(".pg_service.conf")
+def _differs(given: str | None, used: str) -> bool:
+    """Either may be a list, in which one port can stand for those of all hosts."""
+    return set((given or used).split(",")) != set(used.split(","))
+
+
+def _service_file() -> str:
+    return os.environ.get("PGSERVICEFILE") or _in_home(".pg_service.conf")
+
+
+def _read_service(service: str) -> dict[str, str] | None:
+    path = _service_file()
     services = configparser.ConfigParser(interpolation=None)
     try:
         services.read(path, encoding="utf-8-sig")
     except configparser.Error:  # Its text may quote a password.
         msg = f"{path} must have each [SERVICE] once, and each NAME=VALUE once below it"
         raise BadOption(msg) from None
-    options = services.items(service) if services.has_section(service) else []
+    if not services.has_section(service):
+        return None
+    options = services.items(service)
     # asyncpg, which used to read this file, needs a % doubled.
-    return {
-        name: value.replace("%%", "%")
-        for name, value in options
-        if value and name in _FROM_SERVICE
-    }
+    return {name: value.replace("%%", "%") for name, value in options if value}
 
 
 def _in_home(name: str) -> str:
