@@ -28,6 +28,7 @@ from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.lanes.carry_over import CarriedLimits
 from felixresp.engine.groups.stored.recovery import (
     store_deadlines,
+    store_polls,
     store_times_again,
     store_windows_again,
 )
@@ -237,13 +238,15 @@ class Dataset:
         self.committer.pop_grace.end_all()
         self.finish_undo()
         self.keyspace.ledger.group_log.flush_all()
-        self._store_deadlines()
+        self._store_times()
         self.follow_clock()
         self.committer.commit()
         self.store.close()
 
-    def _store_deadlines(self) -> None:
-        store_deadlines(self.keyspace.streams())
+    def _store_times(self) -> None:
+        streams = self.keyspace.streams()
+        store_deadlines(streams)
+        store_polls(streams)
         self.take_changes(self._clock.now_ms())
 
     # --- changes
@@ -435,7 +438,7 @@ class Dataset:
     def reload(self) -> Error | None:
         """DEBUG RELOAD: like a clean stop and start. Watched keys that exist count as
         modified."""
-        self._store_deadlines()
+        self._store_times()
         failed = self.save()
         if failed or not self.store.writable():
             return failed or Error(save_failed(self.store.write_error()))

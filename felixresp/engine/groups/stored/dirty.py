@@ -149,6 +149,8 @@ class DirtyRecords:
         self.pending, self.handouts, self.dead = set(), [], set()
         self.masks = {}
         self.gone.clear()
+        for consumer in self.consumers.values():
+            consumer.stored_seen_ms = consumer.seen_ms
         self.consumers.clear()
         self._mark = object()
         self.deleted.clear()

@@ -6,11 +6,11 @@ clock may have been set back. So no more of a backoff remains than it had at fir
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from felixresp.engine.changes import Extended, HandedBack, Lapsed, WindowsShifted
 from felixresp.engine.groups.claims import count_down, extend_to, still_claimed
-from felixresp.engine.groups.consumers.handouts import HandOut, is_armed
+from felixresp.engine.groups.consumers.handouts import Consumer, HandOut, is_armed
 from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.groups.consumers.prefetch import update_deadlines
 from felixresp.engine.groups.dlq.limit import plan_sweep
@@ -118,6 +118,22 @@ def _store_deadlines(group: Group) -> None:
         lost_ms = script_ms(group, claim, claim.timed_from_ms)
         if lost_ms and (ids := tuple(still_claimed(group, claim))):
             extend_to(group, ids, claim.handed_ms, claim.deadline_ms + lost_ms)
+
+
+def store_polls(streams: Iterable[Stream]) -> None:
+    """Before a stop: have the last checkpoint store when each consumer was seen."""
+    for group, consumer in unstored_polls(streams):
+        group.touch()
+        group.dirty.note(consumer)
+
+
+def unstored_polls(streams: Iterable[Stream]) -> Iterator[tuple[Group, Consumer]]:
+    """The consumers that were seen after their last snapshot."""
+    for stream in streams:
+        for group in stream.groups.values():
+            for consumer in group.consumers.values():
+                if consumer.seen_ms != consumer.stored_seen_ms:
+                    yield group, consumer
 
 
 def store_windows_again(stream: Stream, by_ms: int, now_ms: int) -> None:
