@@ -38,10 +38,6 @@ _LOCK_S: Final = 10.0  # The session of a killed grow may still be in a statemen
 _READY_S: Final = 120.0  # For processes to start, besides the time to load the data.
 
 _SESSION: Final = {
-    # Without statistics the planner would sort the rest of a table for each batch.
-    "enable_bitmapscan": "off",
-    "enable_seqscan": "off",
-    "jit": "off",
     # These end the sessions, and so the locks, of a grow that froze or was cut off.
     "idle_session_timeout": "5min",
     "idle_in_transaction_session_timeout": "5min",
