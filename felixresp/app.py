@@ -30,6 +30,7 @@ from felixresp.log import (
 from felixresp.server.config_files.acl_file import UsersFileError
 from felixresp.server.failover.cut_off import CutOffWatch
 from felixresp.server.failover.relay import Relay
+from felixresp.server.full_gc import collect_daily
 from felixresp.server.net.addresses import (
     bind_addresses,
     bind_shard_port,
@@ -101,6 +102,7 @@ async def serve(
         raise StartError(str(error)) from None
     loop.add_signal_handler(signal.SIGHUP, _on_sighup, settings, certificates)
     watch_loop()
+    collect_daily()
     set_unready(_LOADING)
     if shard is None:  # A shard's supervisor answers for it.
         answer_probes(sock.getsockname() for sock in sockets)
@@ -129,18 +131,23 @@ async def serve(
     on_ready(server)
     notify_ready(ready)
     await server.stopped.wait()
+    await _stop(server, sockets, gc_tuner)
+    _ignore_signals(loop)
+
+
+async def _stop(server: Server, sockets: Sequence[socket], gc_tuner: GCTuner) -> None:
+    store, clock = server.dataset.store, server.clock
     set_unready(STOPPING)
     if isinstance(store, SharedStore):
         await store.retire()
     notify_stopping()
     began_ms = clock.now_ms()
-    unlink_unix_socket(settings, sockets)
+    unlink_unix_socket(server.settings, sockets)
     with may_block():
         await server.stop()
     gc_tuner.stop()
     gc.freeze()  # Or the exit frees each key, which delays a restart by many seconds.
     log_line(f"stopped in {(clock.now_ms() - began_ms) / 1000:.2f} s", "info")
-    _ignore_signals(loop)
 
 
 def _ignore_signals(loop: asyncio.AbstractEventLoop) -> None:

@@ -9,6 +9,7 @@ import sys
 
 from felixresp.log import reopen_log
 from felixresp.router.router import Router
+from felixresp.server.full_gc import collect_daily
 from felixresp.server.net.event_loop import Loop
 from felixresp.server.tls.certificates import Certificates
 from felixresp.shards.child import Child
@@ -24,6 +25,7 @@ async def _serve(child: Child) -> None:
     assert isinstance(loop, Loop)
     ping_watchdog(loop)
     watch_loop()
+    collect_daily()
     raise_file_limit(settings.maxclients * _FILES_PER_CLIENT)
     certificates = Certificates(settings) if settings.tls_port else None
     router = Router(loop, settings, child.secret, child.map, certificates)

@@ -24,6 +24,7 @@ from felixresp.log import LogHandler, log_line, reopen_log
 from felixresp.server.config_files.settings_file import BadFile
 from felixresp.server.config_files.settings_rewrite import take_saved
 from felixresp.server.failover.peer_checks import PeerChecks
+from felixresp.server.full_gc import collect_daily
 from felixresp.server.net.addresses import bind_addresses, unlink_unix_socket
 from felixresp.server.net.event_loop import backlog
 from felixresp.server.net.hosts import hosts
@@ -90,6 +91,7 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
             supervisor.readiness.answer(reply, wait, unready)
 
     watch_loop()
+    collect_daily()
     answer_probes(_probed_addresses(settings, sockets), answer)
     try:
         for sock in sockets:

@@ -2,8 +2,8 @@
 
 A collection stalls all clients: a full one takes 0.1 s when a group has 200,000 claims.
 Nearly all objects survive, so survivors are frozen and later collections skip them.
-A frozen object is freed only by its reference count, so whatever ends a long-lived
-object must break its reference cycles.
+Only a small process ever collects frozen objects (server/full_gc.py), so whatever ends
+a long-lived object must break its reference cycles.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Final
 _THRESHOLDS: Final = (5000, 3, 0)
 _YOUNGEST: Final = 0
 _YOUNG_MAX: Final = 10_000
+_CALLBACK_OBJECTS_MAX: Final = 10  # Created between a collection and its callback.
 
 
 @contextmanager
@@ -38,7 +39,7 @@ def collect_if_overdue() -> None:
     as it keeps new ones, such as replacing jobs by their results, starts no collection,
     and the first one afterwards would have to look at them all."""
     if gc.isenabled() and len(gc.get_objects(_YOUNGEST)) > _YOUNG_MAX:
-        gc.collect(_YOUNGEST + 1)
+        gc.collect()  # Of all that is not frozen.
 
 
 class GCTuner:
@@ -55,5 +56,9 @@ class GCTuner:
         gc.unfreeze()
 
     def _on_collection(self, phase: str, info: Mapping[str, int]) -> None:
-        if phase == "stop" and info["generation"] != _YOUNGEST:
+        if phase != "stop" or info["generation"] == _YOUNGEST:
+            return
+        # Python 3.14.1 to 3.14.4 also report increments that leave the new objects
+        # unexamined, with their dead cycles.
+        if len(gc.get_objects(_YOUNGEST)) <= _CALLBACK_OBJECTS_MAX:
             gc.freeze()  # Resets the counters, so no full collection follows.

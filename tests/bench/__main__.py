@@ -22,6 +22,7 @@ from tests.bench.operations import (
     backup,
     backup_pause,
     finding,
+    full_gc,
     gaps,
     growth,
     many_jobs,
@@ -237,6 +238,8 @@ def _add_operations(runs: Subparsers) -> None:
     spread.add_argument("--messages", type=int, default=20_000, help="in a round")
     crashed = runs.add_parser("recovery", help="a start after kill -9")
     crashed.add_argument("--mib", type=int, nargs="+", default=[64, 900])
+    purged = runs.add_parser("gc", help="the pause of a full garbage collection")
+    purged.add_argument("shapes", nargs="*", default=full_gc.USUAL_SHAPES)
     joined = runs.add_parser("joins", help="children, and jobs that are suspended")
     joined.add_argument("--sizes", type=int, nargs="+", default=[10_000, 100_000])
     soaked = runs.add_parser("soak", help="memory and disk under an hour of churn")
@@ -282,6 +285,7 @@ _RUNS: Mapping[str, Run] = {
     "finding": lambda o: finding.measure(o.streams, o.jobs),
     "backup": lambda o: backup.measure(o.entries, o.rounds),
     "backup-pause": lambda o: backup_pause.measure(o.keys, 3, o.store),
+    "gc": lambda o: full_gc.measure(o.shapes),
     "soak": lambda o: soak.measure(o.minutes),
     "recovery": lambda o: recovery.measure([n * MiB for n in o.mib]),
 }

@@ -69,6 +69,25 @@ def test_new_objects_do_not_pile_up_while_old_ones_are_freed(
 
 
 @pytest.mark.usefixtures("searches")
+def test_dead_cycles_are_not_frozen() -> None:
+    rings = [ref(Ring()) for _ in range(50_000)]
+    gc.collect()
+
+    # A collection may come while one is being made.
+    assert sum(ring() is not None for ring in rings) < len(rings) // 100
+
+
+@pytest.mark.usefixtures("searches")
+def test_an_increment_that_skipped_the_new_objects_freezes_nothing() -> None:
+    """What Python 3.14.1 to 3.14.4 do, on any version."""
+    rings = [ref(Ring()) for _ in range(100)]
+    GCTuner()._on_collection("stop", {"generation": 1})
+    gc.collect()
+
+    assert not any(ring() for ring in rings)
+
+
+@pytest.mark.usefixtures("searches")
 def test_a_cycle_is_found_only_while_it_is_new() -> None:
     ring = Ring()
     old, new = ref(ring), ref(Ring())
