@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, TypeVarTuple, cast
 
 from felixresp.clock import seconds
 from felixresp.config import Settings
+from felixresp.server.net.acceptor import Acceptor
 from felixresp.server.net.epoll import AVAILABLE, Sockets
 from felixresp.server.net.hosts import hosts
 from felixresp.system.base_loop import BaseLoop, drop_tracebacks
@@ -116,7 +117,7 @@ async def bind(settings: Settings, port: int) -> list[socket]:
 
 
 def backlog(settings: Settings) -> int:
-    """The listen backlog. At least 1: asyncio also uses it as its accept batch size."""
+    """The listen backlog. At least 1: systems differ in what 0 means."""
     return max(settings.tcp_backlog, 1)
 
 
@@ -125,7 +126,7 @@ class Listener:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._bound: list[asyncio.Server] = []
+        self._acceptor = Acceptor()
         self._sockets: Sockets | None = None
         self._caught_up_ms = 0
 
@@ -139,14 +140,20 @@ class Listener:
             self._sockets = Sockets(loop, self._server)
             self._sockets.listen(sockets)
             return
+        for sock in sockets:
+            self._acceptor.listen(sock, length, self._admit)
+
+    async def _admit(self, sock: socket) -> None:
+        loop = asyncio.get_running_loop()
         # Connection implements asyncio.Protocol but does not inherit from it: a base
         # class that is not compiled would make it slow.
         make_protocol = cast(
             Callable[[], asyncio.Protocol], self._server.make_connection
         )
-        for sock in sockets:
-            served = await loop.create_server(make_protocol, sock=sock, backlog=length)
-            self._bound.append(served)
+        try:
+            await loop.connect_accepted_socket(make_protocol, sock)
+        except OSError:  # The client is gone already.
+            sock.close()
 
     def catch_up(self, now_ms: int) -> int:
         """Serve the input that arrived before ``now_ms``; return the time up to which
@@ -168,8 +175,7 @@ class Listener:
 
     def stop(self) -> None:
         """Stop accepting; existing connections stay open."""
-        for bound in self._bound:
-            bound.close()
+        self._acceptor.close()
         if self._sockets is not None:
             self._sockets.stop_listening()
 
