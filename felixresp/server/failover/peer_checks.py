@@ -115,8 +115,8 @@ class PeerChecks:
         with suppress(OSError, ValueError):  # The latter for an endless line.
             async with asyncio.timeout(_TIMEOUT_S):
                 if self._certificates is not None:
-                    replies = requests = await TLSStream.handshake(
-                        self._certificates, reader, writer, server_side=False
+                    replies = requests = await TLSStream.connect(
+                        self._certificates, reader, writer
                     )
                 requests.write(request)
                 return await replies.readline()

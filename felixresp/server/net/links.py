@@ -34,9 +34,7 @@ async def open_link(
     writer: Writer = connection[1]
     try:
         if certificates is not None:
-            reader = writer = await TLSStream.handshake(
-                certificates, *connection, server_side=False
-            )
+            reader = writer = await TLSStream.connect(certificates, *connection)
         writer.write(preamble)
         try:
             greeting = await reader.readline()

@@ -7,12 +7,19 @@ its requests would lose the replies.
 from __future__ import annotations
 
 from asyncio import StreamReader, StreamWriter
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, Self
 
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.session import TLSSession
 
 _CHUNK_BYTES: Final = 16 * 1024
+
+
+async def _send(writer: StreamWriter, data: bytes) -> None:
+    writer.write(data)
+    await writer.drain()
 
 
 class TLSStream:
@@ -29,25 +36,24 @@ class TLSStream:
         self._write_closed = False
 
     @classmethod
-    async def handshake(
+    async def accept(
         cls,
         certificates: Certificates,
         reader: StreamReader,
         writer: StreamWriter,
-        *,
-        server_side: bool,
+        has_left: Callable[[], bool],
     ) -> Self:
-        """Run the TLS handshake and return the stream. Raises OSError."""
+        """Run the server side of a handshake. Raises OSError."""
+        receive, send = partial(reader.read, _CHUNK_BYTES), partial(_send, writer)
+        return cls(reader, writer, await certificates.accept(receive, send, has_left))
 
-        async def receive() -> bytes:
-            return await reader.read(_CHUNK_BYTES)
-
-        async def send(data: bytes) -> None:
-            writer.write(data)
-            await writer.drain()
-
-        handshake = certificates.accept if server_side else certificates.connect
-        return cls(reader, writer, await handshake(receive, send))
+    @classmethod
+    async def connect(
+        cls, certificates: Certificates, reader: StreamReader, writer: StreamWriter
+    ) -> Self:
+        """Run the client side of a handshake. Raises OSError."""
+        receive, send = partial(reader.read, _CHUNK_BYTES), partial(_send, writer)
+        return cls(reader, writer, await certificates.connect(receive, send))
 
     async def read(self, size: int) -> bytes:
         """Read decrypted data; empty at EOF. Raises OSError."""

@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from socket import socket
+from socket import MSG_DONTWAIT, MSG_PEEK, socket
 from typing import TYPE_CHECKING, Final
 
-from felixresp.server.tls.certificates import Certificates
+from felixresp.server.net.refusals import RefusalLog
+from felixresp.server.tls.certificates import HANDSHAKE_S, Certificates
 from felixresp.server.tls.polled_handshakes import PolledHandshakes
 from felixresp.server.tls.session import TLSSession
 from felixresp.system.file_limit import has_spare_fds
@@ -20,8 +21,25 @@ from felixresp.system.file_limit import has_spare_fds
 if TYPE_CHECKING:
     from felixresp.server.server import Server
 
-HANDSHAKE_S: Final = 10.0
+__all__ = ["HANDSHAKE_S", "Handshakes", "accept_tls"]
+
 _CHUNK_BYTES: Final = 16 * 1024
+
+
+async def accept_tls(certificates: Certificates, sock: socket) -> TLSSession:
+    """Run the server side of a handshake on a non-blocking socket. Raises OSError."""
+    loop = asyncio.get_running_loop()
+    receive = partial(loop.sock_recv, sock, _CHUNK_BYTES)
+    send = partial(loop.sock_sendall, sock)
+    has_left = partial(_has_left, sock)
+    return await certificates.accept(receive, send, has_left, HANDSHAKE_S)
+
+
+def _has_left(sock: socket) -> bool:
+    try:
+        return not sock.recv(1, MSG_PEEK | MSG_DONTWAIT)
+    except OSError as error:
+        return not isinstance(error, BlockingIOError)
 
 
 class Handshakes:
@@ -37,15 +55,17 @@ class Handshakes:
         self._certificates = certificates
         self._admit = admit
         self._pending: set[asyncio.Task[None]] = set()
+        self._refusals = RefusalLog()
         self.polled = PolledHandshakes(certificates, admit, HANDSHAKE_S)
 
     def start(self, sock: socket, *, in_script: bool = False) -> None:
         """Start a handshake. With maxclients of them pending, just close the socket: an
         error reply cannot be sent without TLS."""
         server = self._server
-        full = len(self._pending) + len(self.polled) >= server.settings.maxclients
-        if full or not has_spare_fds(sock.fileno()):
+        pending = len(self._pending) + len(self.polled)
+        if pending >= server.settings.maxclients or not has_spare_fds(sock.fileno()):
             server.connections_rejected += 1
+            self._refusals.too_many(server.connected + pending)
             sock.close()
             return
         if in_script:
@@ -66,12 +86,8 @@ class Handshakes:
             sock.close()
 
     async def _handshake(self, sock: socket) -> None:
-        loop = asyncio.get_running_loop()
-        receive = partial(loop.sock_recv, sock, _CHUNK_BYTES)
-        send = partial(loop.sock_sendall, sock)
         try:
-            async with asyncio.timeout(HANDSHAKE_S):
-                tls = await self._certificates.accept(receive, send)
+            tls = await accept_tls(self._certificates, sock)
         except OSError:  # Includes TimeoutError.
             sock.close()
         else:

@@ -37,7 +37,9 @@ def run(
 ) -> int:
     """``use`` gets clients, each by a call. Returns how many were rejected."""
     server: Any = SimpleNamespace(
-        settings=Settings(maxclients=maxclients), connections_rejected=0
+        settings=Settings(maxclients=maxclients),
+        connections_rejected=0,
+        connected=0,
     )
     admitted: list[object] = []
 
@@ -79,7 +81,7 @@ def test_who_goes_silent_is_closed(
 
 
 def test_no_more_are_waited_for_than_may_be_connected(
-    certificates: Certificates,
+    certificates: Certificates, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def use(come: Callable[[], socket.socket]) -> None:
         first, second, third = come(), come(), come()
@@ -89,6 +91,7 @@ def test_no_more_are_waited_for_than_may_be_connected(
                 client.recv(1)
 
     assert run(certificates, 2, use) == 1
+    assert "clients are refused: 2 are connected" in capsys.readouterr().err
 
 
 def test_a_stop_waits_for_nobody(certificates: Certificates) -> None:
