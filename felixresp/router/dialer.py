@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from contextlib import ExitStack, suppress
+from collections import defaultdict
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -17,6 +18,7 @@ from felixresp.protocol.router_link import VERSION, decode_report
 from felixresp.router.link import Link
 from felixresp.router.operation import HOLD_S
 from felixresp.server.net.hosts import own_address
+from felixresp.server.net.link_queue import LinkQueue
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.session import TLSSession
 from felixresp.shard_map import Shard
@@ -45,12 +47,32 @@ def primary_address(shard: Shard) -> tuple[str, int]:
     )
 
 
+class _MapWatch:
+    """Ends ``timeout`` once the map names another primary for the shard."""
+
+    def __init__(self, router: Router, shard: Shard, timeout: asyncio.Timeout) -> None:
+        self._router, self._shard, self._timeout = router, shard, timeout
+        self._timer = router.loop.call_later(_RETRY_S, self._check)
+
+    def close(self) -> None:
+        self._timer.cancel()
+
+    def _check(self) -> None:
+        current = self._router.shards.map.by_id[self._shard.id]
+        if primary_address(current) == primary_address(self._shard):
+            self._timer = self._router.loop.call_later(_RETRY_S, self._check)
+        else:
+            self._timeout.reschedule(0)
+
+
 class Dialer:
     def __init__(self, router: Router, certificates: Certificates | None) -> None:
         self._router = router
         self._certificates = certificates
         self._own_host = own_address(router.settings.bind)
         self._retrying: dict[int, asyncio.Event] = {}  # By shard; set when it ends.
+        make_queue = partial(LinkQueue, has_tls=certificates is not None)
+        self._queues: defaultdict[int, LinkQueue] = defaultdict(make_queue)
 
     async def probe(self, shard: int) -> None:
         """Return once the shard's primary answers a request, if only with an error.
@@ -66,12 +88,13 @@ class Dialer:
             await asyncio.sleep(_RETRY_S)
 
     async def open(self, link: Link) -> None:
-        """Tell the link's client of the outcome, within 4 s."""
+        """Tell the link's client of the outcome: within 4 s, unless in a crowd."""
         client, opened = link.client, None
-        slots = self._slots(link)
+        slots, queue = self._slots(link), self._queues[link.shard]
         with suppress(TimeoutError):
-            async with asyncio.timeout(HOLD_S):
-                opened = await self._retry(link, slots)
+            opened = await queue.run(partial(self._retry, link, slots), HOLD_S)
+        if opened is not None:
+            queue.note_answer()
         link.connecting = None
         try:
             if opened is None and self._slots(link) != slots:
@@ -122,27 +145,15 @@ class Dialer:
     async def _try(self, id_: int, opening: bytes) -> _Opened | None:
         """Wait for a busy primary, but not for one that the map no longer names."""
         router = self._router
-        shard, loop = router.shards.map.by_id[id_], router.loop
+        shard = router.shards.map.by_id[id_]
         if not shard.processes:
             return None
         host = router.shards.map.host_of(shard, self._own_host)
-        timer: asyncio.TimerHandle
-
-        def check() -> None:
-            nonlocal timer
-            if primary_address(router.shards.map.by_id[id_]) == primary_address(shard):
-                timer = loop.call_later(_RETRY_S, check)
-            else:
-                timeout.reschedule(0)
-
-        timer = loop.call_later(_RETRY_S, check)
-        try:
+        with suppress(OSError):  # Includes TimeoutError.
             async with asyncio.timeout(None) as timeout:
-                return await self._connect(host, shard.processes[0].port, opening)
-        except OSError:  # Includes TimeoutError.
-            return None
-        finally:
-            timer.cancel()
+                with closing(_MapWatch(router, shard, timeout)):
+                    return await self._connect(host, shard.processes[0].port, opening)
+        return None
 
     def _preamble(self, link: Link, shard: Shard) -> bytes:
         client = link.client

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 
 import pytest
 
 from conformance.wire import ConnectionClosed
 from felixresp.router import dialer
+from felixresp.server.net import link_queue
 from tests.router.running import RunningRouter, map_of, shard
 from tests.shards.nodes import key_in
 from tests.support.server_process import HOST
@@ -36,6 +38,27 @@ def test_requests_are_held_until_their_shard_has_an_owner():
         router.follow(map_of(lower.port, upper.port))
 
         assert {client.read().text for client in clients} == {b"1", b"2", b"3"}
+
+
+def test_a_crowds_links_are_opened_a_few_at_a_time(monkeypatch):
+    connect, opening, counts = dialer.Dialer._connect, set(), []
+
+    async def counted(self, *args):
+        opening.add(args)
+        counts.append(len(opening))
+        while len(self._router._clients) < 6:
+            await asyncio.sleep(0.001)
+        opened = await connect(self, *args)
+        opening.remove(args)
+        return opened
+
+    monkeypatch.setattr(dialer.Dialer, "_connect", counted)
+    monkeypatch.setattr(link_queue, "_OPENING_MAX", 2)
+    with shard(0, 1) as only, RunningRouter(map_of(only.port)) as router:
+        clients = [router.connect() for _ in range(6)]
+
+        assert {client.call(b"PING").text for client in clients} == {b"PONG"}
+        assert max(counts) == 2
 
 
 def test_a_request_is_not_held_for_ever(monkeypatch):
