@@ -26,7 +26,7 @@ from felixresp.system.systemd import notify_alive
 if TYPE_CHECKING:
     from felixresp.server.server import Server
 
-_LONG_MS: Final = 250  # A standby waits 500 ms for a new connection's greeting.
+_LONG_MS: Final = 250  # Standbys up to 0.6.0 wait 500 ms for a link's greeting.
 _SERVE_MS: Final = 20
 _SCRIPT_SHARE: Final = 4  # The script gets this many times the other clients' time.
 _ALIVE_MS: Final = 250

@@ -12,7 +12,6 @@ from functools import partial
 from socket import MSG_DONTWAIT, MSG_PEEK, socket
 from typing import TYPE_CHECKING, Final
 
-from felixresp.server.net.refusals import RefusalLog
 from felixresp.server.tls.certificates import HANDSHAKE_S, Certificates
 from felixresp.server.tls.polled_handshakes import PolledHandshakes
 from felixresp.server.tls.session import TLSSession
@@ -20,8 +19,6 @@ from felixresp.system.file_limit import has_spare_fds
 
 if TYPE_CHECKING:
     from felixresp.server.server import Server
-
-__all__ = ["HANDSHAKE_S", "Handshakes", "accept_tls"]
 
 _CHUNK_BYTES: Final = 16 * 1024
 
@@ -55,7 +52,6 @@ class Handshakes:
         self._certificates = certificates
         self._admit = admit
         self._pending: set[asyncio.Task[None]] = set()
-        self._refusals = RefusalLog()
         self.polled = PolledHandshakes(certificates, admit, HANDSHAKE_S)
 
     def start(self, sock: socket, *, in_script: bool = False) -> None:
@@ -65,7 +61,7 @@ class Handshakes:
         pending = len(self._pending) + len(self.polled)
         if pending >= server.settings.maxclients or not has_spare_fds(sock.fileno()):
             server.connections_rejected += 1
-            self._refusals.too_many(server.connected + pending)
+            server.refusal_log.too_many(server.connected + pending)
             sock.close()
             return
         if in_script:

@@ -18,7 +18,7 @@ import pytest
 import redis
 from redis.asyncio import Redis as AsyncRedis
 
-from felixresp.server.tls.handshakes import HANDSHAKE_S
+from felixresp.server.tls.certificates import HANDSHAKE_S
 from tests.server.running import read_to_end
 from tests.support.certificates import Authority, Identity, tls_handshake
 from tests.support.needs import needs, require
