@@ -1,0 +1,1 @@
+"""Clients come and go while servers stall, restart and split."""

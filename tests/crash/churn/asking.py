@@ -1,0 +1,47 @@
+"""Questions to servers that may still be recovering."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from redis.exceptions import RedisError
+
+from tests.support.waiting import WAIT_S
+from tests.support.wire import Wire
+
+T = TypeVar("T")
+DEADLINE_S = 2 * WAIT_S
+_POLL_S = 0.1
+
+
+def eventually(check: Callable[..., T], *arguments: object) -> T:
+    """Repeat a check until it passes. At the deadline, raise its last failure."""
+    end_s = time.monotonic() + DEADLINE_S
+    while True:
+        try:
+            return check(*arguments)
+        except (AssertionError, RedisError, OSError):
+            if time.monotonic() > end_s:
+                raise
+        time.sleep(_POLL_S)
+
+
+def ask(port: int, request: str) -> Any:
+    with Wire(port, WAIT_S) as wire:
+        return wire.call(*request.split())
+
+
+def info(port: int) -> dict[str, str]:
+    lines = ask(port, "INFO server clients stats").decode().splitlines()
+    return dict(line.split(":", 1) for line in lines if ":" in line)
+
+
+def other_clients(port: int) -> list[dict[str, str]]:
+    """The rows of CLIENT LIST, without that of the connection that asks."""
+    with Wire(port, WAIT_S) as wire:
+        own, text = wire.call_many([("CLIENT", "ID"), ("CLIENT", "LIST")])
+    lines = text.decode().splitlines()
+    rows = [dict(field.split("=", 1) for field in line.split()) for line in lines]
+    return [row for row in rows if int(row["id"]) != own]
