@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from pathlib import Path
 from uuid import uuid4
@@ -26,8 +27,10 @@ _COUNTERS = (
     "watching_clients",
     "total_watched_keys",
 )
-_PASSING_ERRORS = ("TRYAGAIN",)
-_LISTEN = "0A"
+_TRANSIENT_ERRORS = ("TRYAGAIN",)
+# The supervisor's restart would hide a crash. Signal 9 is the test's own.
+_CRASH = re.compile(r"Traceback|ended with (?!signal 9,).*")
+_LISTEN = "0A"  # A state in /proc/net/tcp.
 
 
 def lists_live_clients(cluster: Cluster, crowd: Crowd) -> None:
@@ -114,6 +117,7 @@ def holds_nothing(cluster: Cluster) -> None:
 def no_unexpected_errors(cluster: Cluster, crowd: Crowd) -> None:
     for client in crowd.everyone:
         for error in client.errors:
-            assert error.startswith(_PASSING_ERRORS), f"{client.name} got {error}"
+            assert error.startswith(_TRANSIENT_ERRORS), f"{client.name} got {error}"
     for node in cluster.nodes:
-        assert "Traceback" not in node.log, f"port {node.port} logged a traceback"
+        crashes = _CRASH.findall(node.log)
+        assert not crashes, f"the log of port {node.port} has {crashes}"
