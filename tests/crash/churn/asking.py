@@ -14,6 +14,7 @@ from tests.support.wire import Wire
 T = TypeVar("T")
 DEADLINE_S = 2 * WAIT_S
 _POLL_S = 0.1
+_ID_AND_LIST = ("CLIENT", "ID"), ("CLIENT", "LIST")
 
 
 def eventually(check: Callable[..., T], *arguments: object) -> T:
@@ -34,14 +35,29 @@ def ask(port: int, request: str) -> Any:
 
 
 def info(port: int) -> dict[str, str]:
-    lines = ask(port, "INFO server clients stats").decode().splitlines()
-    return dict(line.split(":", 1) for line in lines if ":" in line)
+    return _fields(ask(port, "INFO server clients stats"))
 
 
 def other_clients(port: int) -> list[dict[str, str]]:
     """The rows of CLIENT LIST, without that of the connection that asks."""
     with Wire(port, WAIT_S) as wire:
-        own, text = wire.call_many([("CLIENT", "ID"), ("CLIENT", "LIST")])
+        return _other_rows(*wire.call_many(_ID_AND_LIST))
+
+
+def clients_and_waiters(port: int) -> tuple[list[dict[str, str]], int]:
+    """A shard's other clients, and its number of waiters at the same moment."""
+    requests = [("MULTI",), *_ID_AND_LIST, ("INFO", "clients"), ("EXEC",)]
+    with Wire(port, WAIT_S) as wire:
+        own_id, clients, section = wire.call_many(requests)[-1]
+    return _other_rows(own_id, clients), int(_fields(section)["blocked_clients"])
+
+
+def _fields(text: bytes) -> dict[str, str]:
+    lines = text.decode().splitlines()
+    return dict(line.split(":", 1) for line in lines if ":" in line)
+
+
+def _other_rows(own_id: int, text: bytes) -> list[dict[str, str]]:
     lines = text.decode().splitlines()
     rows = [dict(field.split("=", 1) for field in line.split()) for line in lines]
-    return [row for row in rows if int(row["id"]) != own]
+    return [row for row in rows if int(row["id"]) != own_id]

@@ -9,10 +9,10 @@ from uuid import uuid4
 
 import pytest
 
-from tests.crash.churn.asking import ask, info, other_clients
+from tests.crash.churn.asking import ask, clients_and_waiters, info, other_clients
 from tests.crash.churn.cluster import Cluster, Primary
 from tests.crash.churn.crowd import Crowd
-from tests.crash.churn.roles import ENQUEUES, WAITING, shard_of
+from tests.crash.churn.roles import ENQUEUES, POLLER, READER, WAITING, shard_of
 from tests.support.waiting import until
 
 _COUNTERS = (
@@ -43,18 +43,21 @@ def lists_live_clients(cluster: Cluster, crowd: Crowd) -> None:
 
 def _shard_lists_its_clients(primary: Primary, shards: int, crowd: Crowd) -> None:
     """The router's merged list would hide a link that only one shard has lost."""
-    where, rows = f"shard {primary.shard}", other_clients(primary.port)
+    where = f"shard {primary.shard}"
+    rows, waiters = clients_and_waiters(primary.port)
     listed = [row["name"] for row in rows]
     live = [client.name for client in crowd.live if client.name in listed]
     _same(f"clients of {where}", listed, live)
-    blocked = [
-        client.name
+    waiting = [
+        client
         for client in crowd.live
         if any(shard_of(key, shards) == primary.shard for key in client.role.blocks_on)
     ]
-    flagged = [row["name"] for row in rows if "b" in row["flags"]]
-    _same(f"blocked clients of {where}", flagged, blocked)
-    waiters = int(info(primary.port)["blocked_clients"])
+    blocked = [row["name"] for row in rows if "b" in row["flags"]]
+    # One that polls may be between two reads, but it must be listed.
+    between = set(listed) - set(blocked)
+    expected = [c.name for c in waiting if not (c.role is POLLER and c.name in between)]
+    _same(f"blocked clients of {where}", blocked, expected)
     assert waiters == len(blocked), f"{where} has {waiters} waiters for {blocked}"
 
 
@@ -69,7 +72,7 @@ def delivers_jobs(cluster: Cluster, crowd: Crowd) -> None:
     crowd.add_missing_roles()
     live = crowd.live
     assert {client.role for client in live} >= set(WAITING), "new clients are dropped"
-    takers = [c for c in live if c.role.blocks_on and c.role.name != "reader"]
+    takers = [c for c in live if c.role.blocks_on and c.role is not READER]
     errors = sum(len(client.errors) for client in takers)
     lists_live_clients(cluster, crowd)
     jobs = {uuid4().hex: request for request in ENQUEUES}

@@ -36,11 +36,13 @@ def _reader(name: str, command: str, id_: str, keys: tuple[str, ...]) -> Role:
 
 
 _WORK = f"XREADGROUP GROUP {GROUP} {{name}} COUNT 1"
+POLLER = _reader("polling-worker", f"{_WORK} BLOCK 2000", ">", STREAMS)
+READER = _reader("reader", "XREAD BLOCK 0", "$", STREAMS)
 WAITING = (
     _reader("worker", f"{_WORK} BLOCK 0", ">", STREAMS),
-    _reader("polling-worker", f"{_WORK} BLOCK 2000", ">", STREAMS),
+    POLLER,
     _reader("one-stream-worker", f"{_WORK} BLOCK 0", ">", STREAMS[-1:]),
-    _reader("reader", "XREAD BLOCK 0", "$", STREAMS),
+    READER,
     *(Role("popper", f"BLPOP {key} 0", (key,)) for key in LISTS),
     Role("subscriber", "SUBSCRIBE news", publish="PUBLISH news"),
     Role("pattern-subscriber", "PSUBSCRIBE log.*", publish="PUBLISH log.a"),
