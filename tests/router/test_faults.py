@@ -10,6 +10,7 @@ import pytest
 from felixresp.router import dialer, health
 from felixresp.router.fanout import reading
 from felixresp.server.bus import bus
+from felixresp.shard_map import ShardMap
 from tests.router.running import Cluster
 from tests.shards.nodes import key_in
 from tests.support.waiting import WAIT_S, until
@@ -240,3 +241,23 @@ def test_what_a_late_shard_claims_is_not_lost(
     if goes_back:
         (pending,) = other.call(*f"XPENDING {KEYS[0]} g - + 9".encode().split()).parts
         assert pending.parts[3].text == b"1"
+
+
+@pytest.mark.parametrize(
+    "line", [f"XREAD BLOCK 0 {STREAMS} $ $", f"MGET {KEYS[0]} {KEYS[1]}"]
+)
+def test_keys_that_a_split_has_moved_give_no_redirect(cluster, line):
+    client = cluster.connect()
+    assert client.one(f"EXISTS {KEYS[0]} {KEYS[1]}") == b":0\r\n"
+
+    def split(server):
+        low, high = server.shard.map.shards
+        last = high.last_slot
+        rows = [low._replace(last_slot=last - 1), high._replace(first_slot=last)]
+        server.shard.take_slots(last, last)
+        server.shard.map = ShardMap(rows)
+
+    cluster.shards[1].look(split)
+    client.post(line)
+
+    assert client.is_closed()

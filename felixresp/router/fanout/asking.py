@@ -70,8 +70,9 @@ def is_left_out(client: Caller, shard: int) -> bool:
 
 def first_error(client: Caller, calls: Sequence[Call]) -> bytes | None:
     """The reply if any call went wrong. A link that broke closes the client, as it
-    does under a request for one shard: clients retry that, but not an error."""
-    if any(call.failed and call.sent for call in calls):
+    does under a request for one shard: clients retry that, but not an error. So does a
+    split after the keys were divided, as a plain client cannot follow a MOVED."""
+    if any((c.failed and c.sent) or c.reply.startswith(b"-MOVED ") for c in calls):
         client.close()
         return b""
     return next((call.reply for call in calls if is_error(call.reply)), None)
