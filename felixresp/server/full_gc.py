@@ -18,7 +18,7 @@ from felixresp.system.memory import resident_bytes
 
 # A pause of about 250 ms at most, an eighth of the shortest lease; see
 # `python -m tests.bench gc`.
-OBJECTS_MAX: Final = 1_500_000
+OBJECTS_MAX: Final = 1_000_000
 _OBJECT_BYTES: Final = 100  # On average.
 _DAY_S: Final = 24 * 3600
 
