@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from felixresp.config import Settings
+from felixresp.server.net.refusals import RefusalLog
 from felixresp.server.tls import handshakes
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.handshakes import Handshakes
@@ -40,6 +41,7 @@ def run(
         settings=Settings(maxclients=maxclients),
         connections_rejected=0,
         connected=0,
+        refusal_log=RefusalLog(),
     )
     admitted: list[object] = []
 
