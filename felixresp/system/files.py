@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, cast
 
+from felixresp.system.libc import libc
 from felixresp.system.support import IS_POSIX
 
 if IS_POSIX:
@@ -68,7 +69,7 @@ def allocate(file: int, offset: int, length: int) -> None:
 
 def punch_holes(file: int, ranges: Iterable[tuple[int, int]]) -> None:
     """Free the disk space of each (offset, length), which then reads as zeros."""
-    library = ctypes.CDLL(None, use_errno=True)
+    library = libc()
     call = getattr(library, "fallocate64", None) or getattr(library, "fallocate", None)
     if call is None:  # Only Linux has it.
         raise OSError(errno.ENOTSUP, os.strerror(errno.ENOTSUP))

@@ -1,0 +1,12 @@
+"""The C library of this process."""
+
+from __future__ import annotations
+
+import ctypes
+from functools import cache
+
+
+@cache
+def libc() -> ctypes.CDLL:
+    """Loaded once: each handle has reference cycles."""
+    return ctypes.CDLL(None, use_errno=True)
