@@ -31,6 +31,7 @@ from felixresp.storage.postgresql.shards.shard_identity import (
     read_expected,
 )
 from felixresp.storage.postgresql.shards.split_locks import SPLITTER
+from felixresp.storage.postgresql.standby.last_polls import copy_polls
 
 _SILENCE_S: Final = 15.0
 _POLL_S: Final = 0.04
@@ -177,6 +178,7 @@ class Split:
         await self._source.execute(_BEGIN)
         for epoch, seq, clean in await self._source.fetch(_TAKE):
             await self.clone.finish(seq, clean=clean)
+            await copy_polls(self._source, epoch, self._target)
             return int(epoch)
         await self._source.execute("rollback")
         return None

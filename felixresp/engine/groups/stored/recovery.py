@@ -6,7 +6,7 @@ clock may have been set back. So no more of a backoff remains than it had at fir
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 
 from felixresp.engine.changes import Extended, HandedBack, Lapsed, WindowsShifted
 from felixresp.engine.groups.claims import count_down, extend_to, still_claimed
@@ -23,6 +23,7 @@ from felixresp.engine.streams.stream import Stream
 # The entries of a group whose grace period is counted down. That takes a write each
 # second, so in a loop of crashes the others wait for their turn.
 _COUNT_DOWN_MAX = 1000
+_POLLS_MAX = 20_000  # Clients wait while a stop stores them.
 
 
 def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
@@ -127,13 +128,16 @@ def store_polls(streams: Iterable[Stream]) -> None:
         group.dirty.note(consumer)
 
 
-def unstored_polls(streams: Iterable[Stream]) -> Iterator[tuple[Group, Consumer]]:
-    """The consumers that were seen after their last snapshot."""
-    for stream in streams:
-        for group in stream.groups.values():
-            for consumer in group.consumers.values():
-                if consumer.seen_ms != consumer.stored_seen_ms:
-                    yield group, consumer
+def unstored_polls(streams: Iterable[Stream]) -> list[tuple[Group, Consumer]]:
+    """The latest of the consumers that were seen after their last snapshot."""
+    found = [
+        (group, consumer)
+        for stream in streams
+        for group in stream.groups.values()
+        for consumer in group.consumers.values()
+        if consumer.seen_ms != consumer.stored_seen_ms
+    ]
+    return sorted(found, key=lambda each: each[1].seen_ms)[-_POLLS_MAX:]
 
 
 def store_windows_again(stream: Stream, by_ms: int, now_ms: int) -> None:

@@ -1,44 +1,51 @@
-"""The consumers' last polls, which a primary that stops leaves for its standby.
+"""The consumers' last polls, which a primary that stops leaves for the next one.
 
-A poll that delivers nothing is not journaled, and such a primary writes no checkpoint.
-The row is only a hint: without it, consumers look idle for longer, as after a crash.
+A poll that delivers nothing is not journaled, and a standby or a split's new shard gets
+only the journal. Without the row, consumers look idle for longer, as after a crash.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
-from heapq import nlargest
+from functools import partial
 from struct import Struct
 from typing import Final
 
 from felixresp.engine.groups.stored.recovery import unstored_polls
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.formats.stored_times import shift
-from felixresp.storage.postgresql.connection.connecting import PG_ERRORS
-from felixresp.storage.postgresql.connection.link import Link, Links
+from felixresp.storage.postgresql.connection.connecting import PG_ERRORS, DiskFull
+from felixresp.storage.postgresql.connection.link import Link
 
 # Fields: seen ms, active ms, group and consumer.
 _POLL: Final = Struct("<qqQQ")
-_POLLS_MAX: Final = 50_000  # Clients wait while they are written and read.
-_SILENCE_S: Final = 0.5
+_RETRY_S: Final = 0.2  # Clients wait meanwhile.
 _ROWS: Final = "record where partition = -4 and part = 'polls'"
 # The key is the epoch that may use the row, so that it never meets other data.
 _WRITE: Final = f"""
-with earlier as (delete from {_ROWS})
+with earlier as (delete from {_ROWS} and key <> int8send($1))
 insert into record values (-4, 'polls', int8send($1), $2)
+on conflict (partition, part, key) do update set value = excluded.value
 """
 _READ: Final = f"select value from {_ROWS} and key = int8send($1)"
 
 
-async def leave_polls(links: Links, keyspace: Keyspace, epoch: int) -> None:
+async def leave_polls(link: Link, keyspace: Keyspace, epoch: int) -> None:
     by_ms = keyspace.ledger.wall_ahead_ms
     polls = [
         (shift(c.seen_ms, by_ms), shift(c.active_ms, by_ms), group.number, c.number)
         for group, c in unstored_polls(keyspace.streams())
     ]
-    if data := b"".join(_POLL.pack(*poll) for poll in nlargest(_POLLS_MAX, polls)):
-        with links.temporary(_SILENCE_S) as link, suppress(*PG_ERRORS):
-            await link.execute(_WRITE, epoch + 1, data, size=len(data))
+    if data := b"".join(_POLL.pack(*poll) for poll in polls):
+        write = partial(link.execute, _WRITE, epoch + 1, data, size=len(data))
+        with suppress(*PG_ERRORS):
+            await link.retry(write, _RETRY_S, (DiskFull,))
+
+
+async def copy_polls(source: Link, epoch: int, clone: Link) -> None:
+    """From the primary of ``epoch`` to the clone's first. Raises one of PG_ERRORS."""
+    for (data,) in await source.fetch(_READ, epoch + 1):
+        await clone.execute(_WRITE, 1, data, size=len(data))
 
 
 async def take_polls(link: Link, keyspace: Keyspace, epoch: int) -> None:
