@@ -8,6 +8,8 @@ import signal
 import threading
 from typing import Final
 
+from felixresp.system.libc import libc
+
 _PR_SET_PDEATHSIG: Final = 1
 _POLL_S: Final = 0.1
 
@@ -18,7 +20,7 @@ def end_with_parent(parent_pid: int) -> None:
     On Linux the kernel does it, even while a thread holds the GIL. Elsewhere a thread
     does it, which has to wait for the GIL.
     """
-    prctl = getattr(ctypes.CDLL(None), "prctl", None)
+    prctl = getattr(libc(), "prctl", None)
     is_set = prctl and prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL)) == 0
     if os.getppid() != parent_pid:
         os._exit(1)
