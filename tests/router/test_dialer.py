@@ -165,7 +165,7 @@ def test_a_guest_has_small_limits_until_it_signs_in():
 
 
 @pytest.mark.parametrize(("at_router", "at_shard"), [(1, 9), (9, 1)])
-def test_maxclients_holds_at_the_router_and_at_the_shard(at_router, at_shard):
+def test_maxclients_holds_at_the_router_and_at_the_shard(at_router, at_shard, capfd):
     with (
         shard(0, 1, maxclients=at_shard) as only,
         RunningRouter(map_of(only.port), maxclients=at_router) as router,
@@ -173,3 +173,4 @@ def test_maxclients_holds_at_the_router_and_at_the_shard(at_router, at_shard):
         router.connect().call(b"PING")
 
         assert router.connect().read().raw == b"-ERR max number of clients reached\r\n"
+    assert capfd.readouterr().err.count("clients are refused: 1 are connected") == 1

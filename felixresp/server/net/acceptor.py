@@ -1,4 +1,4 @@
-"""Accept clients for asyncio's transports.
+"""Accept clients on asyncio's loop.
 
 asyncio's own server takes every descriptor before a client can be refused. Then it logs
 a traceback, and starts a timer, for each place in the backlog.
@@ -17,49 +17,75 @@ from felixresp.system.file_limit import has_spare_fds
 _ACCEPTS_MAX: Final = 64  # Per listener and turn.
 _PAUSE_S: Final = 0.1
 
-Serve = Callable[[socket], Coroutine[Any, Any, None]]
+Admit = Callable[[socket], None]
 
 
 class Acceptor:
-    """Runs a task for each client. It owns the listening sockets."""
+    """It owns the listening sockets."""
 
-    def __init__(self) -> None:
-        self._listeners: dict[socket, Serve] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, accepts_max: int = _ACCEPTS_MAX
+    ) -> None:
+        self._loop = loop
+        self._accepts_max = accepts_max
+        self._listeners: dict[socket, Admit] = {}
 
-    def listen(self, listener: socket, backlog: int, serve: Serve) -> None:
+    def add(self, listener: socket, admit: Admit) -> None:
+        """Call ``admit`` for each client of a socket that listens already."""
         listener.setblocking(False)
-        listener.listen(backlog)
-        self._listeners[listener] = serve
+        self._listeners[listener] = admit
         self._resume(listener)
 
     def close(self) -> None:
         """Stop accepting; the clients accepted so far are served."""
         while self._listeners:
             listener, _ = self._listeners.popitem()
-            asyncio.get_running_loop().remove_reader(listener)
+            self._loop.remove_reader(listener)
             listener.close()
 
     def _resume(self, listener: socket) -> None:
         if listener in self._listeners:
-            asyncio.get_running_loop().add_reader(listener, self._accept, listener)
+            self._loop.add_reader(listener, self._accept, listener)
 
     def _accept(self, listener: socket) -> None:
-        loop = asyncio.get_running_loop()
-        for _ in range(_ACCEPTS_MAX):
+        for _ in range(self._accepts_max):
             try:
                 sock, _address = listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
             except OSError:  # Out of descriptors or buffer memory.
-                loop.remove_reader(listener)
-                loop.call_later(_PAUSE_S, self._resume, listener)
+                self._loop.remove_reader(listener)
+                self._loop.call_later(_PAUSE_S, self._resume, listener)
                 return
-            task = loop.create_task(self._listeners[listener](sock))
-            self._tasks.add(task)
-            task.add_done_callback(partial(self._on_done, sock))
-            if not has_spare_fds(sock.fileno()):
-                return  # It will be refused: let its descriptor be freed first.
+            has_room = has_spare_fds(sock.fileno())
+            try:
+                self._listeners[listener](sock)
+            except OSError:  # The client is gone already.
+                sock.close()
+            if not has_room:
+                return  # It is refused: let its descriptor be freed first.
+
+
+class SocketTasks:
+    """A task for each accepted socket. One that is cancelled closes its socket."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def __len__(self) -> int:
+        return len(self._tasks)
+
+    def start(
+        self, serve: Callable[[socket], Coroutine[Any, Any, None]], sock: socket
+    ) -> None:
+        task = self._loop.create_task(serve(sock))
+        self._tasks.add(task)
+        task.add_done_callback(partial(self._on_done, sock))
+
+    def cancel(self) -> None:
+        for task in self._tasks:
+            task.cancel()
 
     def _on_done(self, sock: socket, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)

@@ -14,12 +14,13 @@ import asyncio
 import selectors
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context
+from functools import partial
 from socket import socket
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, TypeVarTuple, cast
 
 from felixresp.clock import seconds
 from felixresp.config import Settings
-from felixresp.server.net.acceptor import Acceptor
+from felixresp.server.net.acceptor import Acceptor, SocketTasks
 from felixresp.server.net.epoll import AVAILABLE, Sockets
 from felixresp.server.net.hosts import hosts
 from felixresp.system.base_loop import BaseLoop, drop_tracebacks
@@ -126,22 +127,22 @@ class Listener:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._acceptor = Acceptor()
+        loop = asyncio.get_running_loop()
+        self._acceptor, self._tasks = Acceptor(loop), SocketTasks(loop)
         self._sockets: Sockets | None = None
         self._caught_up_ms = 0
 
     async def open(self, sockets: Sequence[socket]) -> None:
         """Start accepting clients on these bound sockets."""
         loop = asyncio.get_running_loop()
-        length = backlog(self._server.settings)
+        for sock in sockets:
+            sock.listen(backlog(self._server.settings))
         if AVAILABLE and isinstance(loop, Loop):
-            for sock in sockets:
-                sock.listen(length)
             self._sockets = Sockets(loop, self._server)
             self._sockets.listen(sockets)
             return
         for sock in sockets:
-            self._acceptor.listen(sock, length, self._admit)
+            self._acceptor.add(sock, partial(self._tasks.start, self._admit))
 
     async def _admit(self, sock: socket) -> None:
         loop = asyncio.get_running_loop()

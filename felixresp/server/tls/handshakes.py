@@ -12,6 +12,7 @@ from functools import partial
 from socket import MSG_DONTWAIT, MSG_PEEK, socket
 from typing import TYPE_CHECKING, Final
 
+from felixresp.server.net.acceptor import SocketTasks
 from felixresp.server.tls.certificates import HANDSHAKE_S, Certificates
 from felixresp.server.tls.polled_handshakes import PolledHandshakes
 from felixresp.server.tls.session import TLSSession
@@ -29,7 +30,7 @@ async def accept_tls(certificates: Certificates, sock: socket) -> TLSSession:
     receive = partial(loop.sock_recv, sock, _CHUNK_BYTES)
     send = partial(loop.sock_sendall, sock)
     has_left = partial(_has_left, sock)
-    return await certificates.accept(receive, send, has_left, HANDSHAKE_S)
+    return await certificates.accept(receive, send, has_left)
 
 
 def _has_left(sock: socket) -> bool:
@@ -51,7 +52,7 @@ class Handshakes:
         self._server = server
         self._certificates = certificates
         self._admit = admit
-        self._pending: set[asyncio.Task[None]] = set()
+        self._pending = SocketTasks(asyncio.get_running_loop())
         self.polled = PolledHandshakes(certificates, admit, HANDSHAKE_S)
 
     def start(self, sock: socket, *, in_script: bool = False) -> None:
@@ -67,19 +68,11 @@ class Handshakes:
         if in_script:
             self.polled.start(sock)
             return
-        task = asyncio.get_running_loop().create_task(self._handshake(sock))
-        self._pending.add(task)
-        task.add_done_callback(partial(self._on_done, sock))
+        self._pending.start(self._handshake, sock)
 
     def close(self) -> None:
         self.polled.close()
-        for task in self._pending:
-            task.cancel()
-
-    def _on_done(self, sock: socket, task: asyncio.Task[None]) -> None:
-        self._pending.discard(task)
-        if task.cancelled():  # Possibly before the task started.
-            sock.close()
+        self._pending.cancel()
 
     async def _handshake(self, sock: socket) -> None:
         try:

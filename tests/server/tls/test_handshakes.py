@@ -13,7 +13,6 @@ import pytest
 
 from felixresp.config import Settings
 from felixresp.server.net.refusals import RefusalLog
-from felixresp.server.tls import handshakes
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.handshakes import Handshakes
 from tests.support.certificates import Authority
@@ -72,7 +71,7 @@ def run(
 def test_who_goes_silent_is_closed(
     said: bytes, certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(handshakes, "HANDSHAKE_S", 0.05)
+    monkeypatch.setattr("felixresp.server.tls.certificates.HANDSHAKE_S", 0.05)
 
     async def use(come: Callable[[], socket.socket]) -> None:
         client = come()
