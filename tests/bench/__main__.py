@@ -18,6 +18,8 @@ from tests.bench.collections import rates, sizes
 from tests.bench.frameworks import jobs
 from tests.bench.harness.peers import VALKEY_MISSING, circumstances, valkey
 from tests.bench.instructions import counts
+from tests.bench.loads import table
+from tests.bench.loads.catalog import LOADS
 from tests.bench.operations import (
     backup,
     backup_pause,
@@ -54,6 +56,7 @@ Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
 Run: TypeAlias = Callable[[argparse.Namespace], Iterator[str]]
 
 _PEERS = REFERENCE_REDIS  # and Valkey
+_WITHOUT_VALKEY = "growth", "loads"
 _VENVS = Path(os.environ.get("VENVS", ".tox/frameworks"))
 _NEEDS = {
     **dict.fromkeys(("scaling", "crowd", "recovery", "backup"), ("gcc",)),
@@ -63,6 +66,7 @@ _NEEDS = {
         ("goals", "drain", "memory", "types", "pipelines"), ("gcc", _PEERS)
     ),
     **dict.fromkeys(("wake", "large", "gaps", "growth"), (_PEERS,)),
+    "loads": ("gcc", "initdb", _PEERS),
     "frameworks": ("npm", _PEERS),
     **dict.fromkeys(("tasks", "celery"), (_PEERS,)),
     "shards": ("gcc", "haproxy", "initdb"),
@@ -80,6 +84,10 @@ def main() -> int:
     compared.add_argument("--rounds", type=int, default=5)
     compared.add_argument("--messages", type=int, default=50_000)
     compared.add_argument("--only", choices=goals.GOALS, nargs="+", default=())
+    loaded = runs.add_parser("loads", help="where felixresp wins and where it loses")
+    loaded.add_argument("--only", choices=LOADS, nargs="+", default=LOADS)
+    loaded.add_argument("--rounds", type=int, default=5)
+    loaded.add_argument("--seconds", type=float, default=0.5, help="of a server's turn")
     woken = runs.add_parser("wake", help="how soon a blocked reader has an entry")
     woken.add_argument("--entries", type=int, default=3000)
     filled = runs.add_parser("memory", help="a stream of millions of entries")
@@ -127,8 +135,8 @@ def _missing(options: argparse.Namespace) -> str:
     needs = _NEEDS.get(options.run, ())
     if getattr(options, "redis", False):
         needs += (_PEERS,)
-    lacks_valkey = _PEERS in needs and options.run != "growth" and not valkey()
-    return missing(*needs) or (VALKEY_MISSING if lacks_valkey else "")
+    needs_valkey = _PEERS in needs and options.run not in _WITHOUT_VALKEY
+    return missing(*needs) or (VALKEY_MISSING if needs_valkey and not valkey() else "")
 
 
 def _add_features(runs: Subparsers) -> None:
@@ -260,6 +268,7 @@ _SCHEDULING: Mapping[str, Run] = {
 }
 _RUNS: Mapping[str, Run] = {
     "scheduling": lambda o: _parts(_SCHEDULING, o),
+    "loads": lambda o: table.measure(o.only, o.rounds, o.seconds),
     "pipelines": lambda o: pipelines.measure(o.rounds, o.seconds),
     "types": lambda o: _parts(_TYPES, o),
     "frameworks": lambda o: jobs.measure(o.only, o.venvs, o.rounds, o.jobs),

@@ -10,13 +10,21 @@
  * so too, with `count` XADDs before the XREADGROUP, and walk over `streams` streams,
  * key:0 and on; each has its own ones where there are enough.
  *
- * With `tags` above 0, an entry has a second field, tag, which counts up to that number
- * again and again. Mode repeat has producers only, which send the command in `words`.
- * There a word # is a number of 19 digits, and a word ? one of 12: the first differs
- * for each message, and neither ascends.
+ * In mode loop with `reads` above 0, producers add to `streams` streams in turn, and a
+ * consumer names `reads` of them in each XREADGROUP. With `words`, a consumer runs that
+ * command before each XREADGROUP. Mode list is a loop of LPUSH and BRPOP.
  *
- * usage: load port key xadd|loop|drain|work|repeat producers consumers count pipeline
- *             messages bytes streams tags [words ...]
+ * With `tags` above 0, an entry has a second field, tag, which counts up to that number
+ * again and again. Mode repeat has producers only, which send the commands in `words`,
+ * with a word ; between two. There a # at the end of a word is a number of 19 digits,
+ * and a word ? one of 12: the first differs for each message, and neither ascends.
+ *
+ * Values are zeros, or random bytes if `noise` is 1. Unless `user` is empty, every
+ * connection signs in with `password` before the clock starts.
+ *
+ * usage: load port key xadd|loop|list|drain|work|repeat producers consumers count
+ *             pipeline messages bytes streams tags reads window noise user password
+ *             [words ...]
  * output: one line, names and numbers, see main (trip: from the XADD to the delivery)
  */
 #include <arpa/inet.h>
@@ -32,7 +40,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { WINDOW = 20000, PIPELINE_MAX = 1024, COUNT_MAX = 1024 };
+enum { PIPELINE_MAX = 1024, COUNT_MAX = 1024, READS_MAX = 128 };
 static const uint64_t STALLED_NS = 20000000000u;
 enum { BUCKETS_PER_OCTAVE = 32, OCTAVES = 64 };
 
@@ -45,7 +53,9 @@ struct connection {
     int socket;
     int number;
     int stream, unadded; /* of a worker: where it is, XADDs without a reply */
-    bool produces, writes_blocked, awaits_ack;
+    int acks_awaited;
+    int replies; /* to the commands of a producer's oldest message, so far */
+    bool produces, writes_blocked, awaits_words;
     struct buffer in, out;
     uint64_t sent_ns[PIPELINE_MAX]; /* ring: when each unanswered XADD was sent */
     unsigned sent, answered;
@@ -59,12 +69,15 @@ struct histogram {
 
 static struct {
     int port, producers, consumers, count, pipeline, value_bytes, streams, tags, words;
+    int reads, commands; /* commands: in a message */
     char **word;
-    const char *key;
-    bool loop, works, at_once; /* at_once: XACK and the next poll */
-    uint64_t messages;
+    const char *key, *user, *password;
+    bool loop, lists, works, at_once; /* at_once: XACK and the next poll */
+    bool noise;
+    uint64_t messages, window;
 } options;
 
+static char payload[65536];
 static uint64_t sent, added, acked;
 static struct histogram adds, trips;
 static struct connection *connections;
@@ -191,6 +204,18 @@ static void flush_out(struct connection *who)
     who->writes_blocked = blocked;
 }
 
+static void sign_in(struct connection *who)
+{
+    char reply[sizeof "+OK\r\n" - 1];
+    put_length(who, 3);
+    put_word(who, "AUTH");
+    put_word(who, options.user);
+    put_word(who, options.password);
+    flush_out(who);
+    if (recv(who->socket, reply, sizeof reply, MSG_WAITALL) <= 0 || reply[0] != '+')
+        fail("the user cannot sign in");
+}
+
 static void open_connection(struct connection *who)
 {
     struct sockaddr_in address = {.sin_family = AF_INET};
@@ -201,6 +226,8 @@ static void open_connection(struct connection *who)
     check(connect(who->socket, (void *)&address, sizeof address) == 0, "connect");
     setsockopt(who->socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     watch(who, EPOLL_CTL_ADD, false);
+    if (*options.user)
+        sign_in(who);
 }
 
 /* ---- replies ---- */
@@ -245,20 +272,25 @@ static const char *skip_reply(const char *at, const char *end)
     return next;
 }
 
-struct id {
+struct bulk {
     const char *bytes;
     long length;
 };
 
-/* The reply of XREADGROUP at `at`; past it, or NULL: not all there. */
-static const char *take_entries(const char *at, const char *end, struct id *ids,
-                                uint64_t *times_ns, int *count)
+/* What XREADGROUP has delivered from one stream. */
+struct batch {
+    int count;
+    struct bulk key, ids[COUNT_MAX];
+    uint64_t times_ns[COUNT_MAX];
+};
+
+/* One stream of XREADGROUP's reply at `at`; past it, or NULL: not all there. */
+static const char *take_batch(const char *at, const char *end, struct batch *batch)
 {
-    long streams, pair, entries, fields, length;
-    *count = 0;
-    if (!(at = line_after(at, end, &streams)) || streams <= 0)
-        return at;
-    if (!(at = line_after(at, end, &pair)) || !take_bulk(&at, end, &length) ||
+    struct bulk *ids = batch->ids;
+    long pair, entries, fields, length;
+    if (!(at = line_after(at, end, &pair)) ||
+        !(batch->key.bytes = take_bulk(&at, end, &batch->key.length)) ||
         !(at = line_after(at, end, &entries)))
         return NULL;
     for (long n = 0; n < entries; n++) {
@@ -268,65 +300,89 @@ static const char *take_entries(const char *at, const char *end, struct id *ids,
             !(at = line_after(at, end, &fields)) || !take_bulk(&at, end, &length) ||
             !(value = take_bulk(&at, end, &length)))
             return NULL;
-        memcpy(&times_ns[n], value, sizeof times_ns[n]);
+        memcpy(&batch->times_ns[n], value, sizeof batch->times_ns[n]);
         for (; fields > 2; fields--)
             if (!take_bulk(&at, end, &length))
                 return NULL;
     }
-    *count = (int)entries;
+    batch->count = (int)entries;
     return at;
 }
 
 /* ---- producers and consumers ---- */
 
-static void put_key(struct connection *who)
+static void put_key(struct connection *who, int stream)
 {
     char key[256];
-    snprintf(key, sizeof key, "%s:%d", options.key, who->stream);
-    put_word(who, options.works ? key : options.key);
+    snprintf(key, sizeof key, "%s:%d", options.key, stream);
+    put_word(who, options.works || options.reads ? key : options.key);
 }
 
 static void add(struct connection *who, uint64_t now)
 {
-    static char value[65536];
+    if (options.reads)
+        who->stream = (int)(sent % (uint64_t)options.streams);
     sent++;
-    memcpy(value, &now, sizeof now);
+    memcpy(payload, &now, sizeof now);
     put_length(who, options.tags ? 7 : 5);
     put_word(who, "XADD");
-    put_key(who);
+    put_key(who, who->stream);
     put_word(who, "*");
     put_word(who, "f");
-    put_bulk(who, value, (size_t)options.value_bytes);
+    put_bulk(who, payload, (size_t)options.value_bytes);
     if (options.tags) {
         put_word(who, "tag");
         put_number(who, (int)(sent % (uint64_t)options.tags));
     }
 }
 
-static void repeat(struct connection *who)
+static void push(struct connection *who)
 {
-    unsigned long long mixed = ++sent * 0x9E3779B97F4A7C15u % (1ull << 63);
-    char number[24];
-    put_length(who, options.words);
-    for (int n = 0; n < options.words; n++) {
-        const char *word = options.word[n];
-        if (strcmp(word, "#") == 0)
-            put_bulk(who, number, (size_t)sprintf(number, "%019llu", mixed));
-        else if (strcmp(word, "?") == 0)
-            put_bulk(who, number, (size_t)sprintf(number, "%llu", mixed >> 24));
-        else
-            put_word(who, word);
+    sent++;
+    put_length(who, 3);
+    put_word(who, "LPUSH");
+    put_word(who, options.key);
+    put_bulk(who, payload, (size_t)options.value_bytes);
+}
+
+/* One of `words`, with the message's number in place of # or ?. */
+static void put_filled_in(struct connection *who, const char *word, uint64_t message)
+{
+    unsigned long long mixed = message * 0x9E3779B97F4A7C15u % (1ull << 63);
+    int last = (int)strlen(word) - 1;
+    char filled[256];
+    if (last >= 0 && word[last] == '#') {
+        snprintf(filled, sizeof filled, "%.*s%019llu", last, word, mixed);
+        word = filled;
+    } else if (strcmp(word, "?") == 0) {
+        sprintf(filled, "%llu", mixed >> 24);
+        word = filled;
+    }
+    put_word(who, word);
+}
+
+static void put_commands(struct connection *who, uint64_t message)
+{
+    for (int first = 0, end = 0; first < options.words; first = ++end) {
+        while (end < options.words && strcmp(options.word[end], ";") != 0)
+            end++;
+        put_length(who, end - first);
+        for (int n = first; n < end; n++)
+            put_filled_in(who, options.word[n], message);
     }
 }
 
 static void produce(struct connection *who)
 {
     while (who->sent - who->answered < (unsigned)options.pipeline &&
-           sent < options.messages && (!options.loop || sent - acked < WINDOW)) {
+           sent < options.messages &&
+           (!options.loop || sent - acked < options.window)) {
         uint64_t now = now_ns();
         who->sent_ns[who->sent++ % PIPELINE_MAX] = now;
-        if (options.words)
-            repeat(who);
+        if (options.lists)
+            push(who);
+        else if (options.words && !options.loop)
+            put_commands(who, ++sent);
         else
             add(who, now);
     }
@@ -335,11 +391,12 @@ static void produce(struct connection *who)
 
 static void poll_group(struct connection *who)
 {
+    int keys = options.reads ? options.reads : 1;
     char name[32];
     sprintf(name, "consumer-%d", who->number);
     for (; options.works && who->unadded < options.count; who->unadded++)
         add(who, now_ns());
-    put_length(who, 11);
+    put_length(who, 9 + 2 * keys);
     put_word(who, "XREADGROUP");
     put_word(who, "GROUP");
     put_word(who, "g");
@@ -349,18 +406,39 @@ static void poll_group(struct connection *who)
     put_word(who, "BLOCK");
     put_word(who, "10000");
     put_word(who, "STREAMS");
-    put_key(who);
-    put_word(who, ">");
+    for (int n = 0; n < keys; n++)
+        put_key(who, (who->stream + n * (options.streams / keys)) % options.streams);
+    for (int n = 0; n < keys; n++)
+        put_word(who, ">");
 }
 
-static void ack(struct connection *who, const struct id *ids, int count)
+static void ask_for_work(struct connection *who)
 {
-    put_length(who, 3 + count);
+    if (options.lists) {
+        put_length(who, 3);
+        put_word(who, "BRPOP");
+        put_word(who, options.key);
+        put_word(who, "0");
+    } else if (options.words) {
+        put_commands(who, sent);
+        who->awaits_words = true;
+    } else {
+        poll_group(who);
+    }
+}
+
+static void ack(struct connection *who, const struct batch *batch)
+{
+    uint64_t now = now_ns();
+    put_length(who, 3 + batch->count);
     put_word(who, "XACK");
-    put_key(who);
+    put_bulk(who, batch->key.bytes, (size_t)batch->key.length);
     put_word(who, "g");
-    for (int n = 0; n < count; n++)
-        put_bulk(who, ids[n].bytes, (size_t)ids[n].length);
+    for (int n = 0; n < batch->count; n++) {
+        put_bulk(who, batch->ids[n].bytes, (size_t)batch->ids[n].length);
+        record(&trips, now - batch->times_ns[n]);
+    }
+    who->acks_awaited++;
 }
 
 static void next_stream(struct connection *who)
@@ -370,42 +448,64 @@ static void next_stream(struct connection *who)
         who->stream = who->number % options.streams;
 }
 
+/* The reply of XREADGROUP; past it, or NULL: not all there. */
+static const char *take_entries(struct connection *who, const char *at, const char *end)
+{
+    static struct batch batches[READS_MAX];
+    long streams;
+    if (!(at = line_after(at, end, &streams)))
+        return NULL;
+    for (long n = 0; n < streams; n++)
+        if (!(at = take_batch(at, end, &batches[n])))
+            return NULL;
+    for (long n = 0; n < streams; n++)
+        if (batches[n].count > 0)
+            ack(who, &batches[n]);
+    if (options.works)
+        next_stream(who);
+    if (who->acks_awaited == 0 || options.at_once)
+        ask_for_work(who);
+    return at;
+}
+
 /* One reply to a consumer; past it, or NULL: not all there. */
 static const char *consume(struct connection *who, const char *at, const char *end)
 {
-    static struct id ids[COUNT_MAX];
-    static uint64_t times_ns[COUNT_MAX];
-    int count = 0;
-    if (who->awaits_ack) {
-        long finished;
-        if (!(at = line_after(at, end, &finished)))
+    long number;
+    if (who->acks_awaited > 0) {
+        if (!(at = line_after(at, end, &number)))
             return NULL;
-        acked += (uint64_t)finished;
-        if (options.at_once) {
-            who->awaits_ack = false;
-            return at;
-        }
+        acked += (uint64_t)number;
+        if (--who->acks_awaited == 0 && !options.at_once)
+            ask_for_work(who);
     } else if (who->unadded > 0) {
-        long length;
-        if (!take_bulk(&at, end, &length))
+        if (!take_bulk(&at, end, &number))
             return NULL;
         who->unadded--;
-        return at;
-    } else {
-        if (!(at = take_entries(at, end, ids, times_ns, &count)))
+    } else if (who->awaits_words) {
+        if (!(at = skip_reply(at, end)))
             return NULL;
-        uint64_t now = now_ns();
-        for (int n = 0; n < count; n++)
-            record(&trips, now - times_ns[n]);
-    }
-    who->awaits_ack = count > 0;
-    if (count > 0)
-        ack(who, ids, count);
-    if (options.works)
-        next_stream(who);
-    if (count == 0 || options.at_once)
+        who->awaits_words = false;
         poll_group(who);
+    } else if (options.lists) {
+        if (!(at = skip_reply(at, end)))
+            return NULL;
+        acked++;
+        ask_for_work(who);
+    } else {
+        at = take_entries(who, at, end);
+    }
     return at;
+}
+
+/* A producer's message is added with the reply to its last command. */
+static void count_reply(struct connection *who)
+{
+    if (++who->replies < options.commands)
+        return;
+    who->replies = 0;
+    record(&adds, now_ns() - who->sent_ns[who->answered++ % PIPELINE_MAX]);
+    added++;
 }
 
 static void receive(struct connection *who)
@@ -423,8 +523,7 @@ static void receive(struct connection *who)
         if (who->produces) {
             if (!(next = skip_reply(at, end)))
                 break;
-            record(&adds, now_ns() - who->sent_ns[who->answered++ % PIPELINE_MAX]);
-            added++;
+            count_reply(who);
         } else if (at == end || !(next = consume(who, at, end))) {
             break;
         }
@@ -466,13 +565,14 @@ static void run(void)
     }
 }
 
-int main(int words, char **word)
+static void read_options(int words, char **word)
 {
-    if (words < 12)
+    if (words < 17)
         fail("too few arguments: see the top of load.c");
     options.port = atoi(word[1]);
     options.key = word[2];
-    options.loop = strcmp(word[3], "loop") == 0;
+    options.lists = strcmp(word[3], "list") == 0;
+    options.loop = options.lists || strcmp(word[3], "loop") == 0;
     options.works = strcmp(word[3], "work") == 0;
     options.at_once = options.works || strcmp(word[3], "drain") == 0;
     options.producers = options.at_once ? 0 : atoi(word[4]);
@@ -483,12 +583,31 @@ int main(int words, char **word)
     options.value_bytes = atoi(word[9]);
     options.streams = atoi(word[10]);
     options.tags = atoi(word[11]);
-    options.word = word + 12;
-    options.words = words - 12;
+    options.reads = atoi(word[12]);
+    options.window = strtoull(word[13], NULL, 10);
+    options.noise = atoi(word[14]);
+    options.user = word[15];
+    options.password = word[16];
+    options.word = word + 17;
+    options.words = words - 17;
+    options.commands = 1;
+    for (int n = 0; n < options.words; n++)
+        options.commands += strcmp(options.word[n], ";") == 0;
+    if (options.consumers && options.commands > 1)
+        fail("consumers run only one command before a read");
+    if (options.reads > READS_MAX || options.reads > options.streams)
+        fail("reads is at most 128, and at most streams");
     if (options.count > COUNT_MAX || options.pipeline > PIPELINE_MAX)
         fail("count and pipeline are at most 1024");
     if (options.value_bytes < 8 || options.value_bytes > 65536)
         fail("values have 8 to 65536 bytes");
+}
+
+int main(int words, char **word)
+{
+    read_options(words, word);
+    for (int n = 0; options.noise && n < options.value_bytes; n++)
+        payload[n] = (char)rand();
     int total = options.producers + options.consumers;
     connections = calloc((size_t)total, sizeof *connections);
     poller = epoll_create1(0);
@@ -502,7 +621,7 @@ int main(int words, char **word)
     uint64_t start = now_ns();
     for (int n = total - 1; n >= 0; n--) {
         if (!connections[n].produces)
-            poll_group(&connections[n]);
+            ask_for_work(&connections[n]);
         go_on(&connections[n]);
     }
     run();

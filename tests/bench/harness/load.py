@@ -13,11 +13,12 @@ from pathlib import Path
 from tests.bench.harness.requests import Command
 
 VALUE_BYTES = 100
+PASSWORD = "secret"
 
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """What the clients do; load.c has the modes: xadd, loop, drain, work, repeat."""
+    """What the clients do; the top of load.c explains the modes."""
 
     mode: str = "loop"
     producers: int = 40
@@ -25,9 +26,14 @@ class Shape:
     count: int = 10
     pipeline: int = 1
     messages: int = 100_000
-    streams: int = 1  # in mode work
+    streams: int = 1  # in mode work, or with ``reads``
     tags: int = 0  # so many values of the field ``tag``
-    words: Command = ()  # in mode repeat
+    words: Command = ()  # in mode repeat; in mode loop, before each read
+    reads: int = 0  # so many streams in one XREADGROUP
+    window: int = 20_000  # the backlog at which producers pause
+    value_bytes: int = VALUE_BYTES
+    noise: bool = False  # values that cannot be compressed
+    user: str = ""  # whose password is PASSWORD
 
 
 def repeated(words: Command, messages: int, clients: int, pipeline: int) -> Shape:
@@ -70,8 +76,9 @@ def build_slow_disk() -> Path:
 def command(program: Path, port: int, key: str, shape: Shape) -> list[str]:
     """In mode loop the group ``g`` of ``key`` has to be there."""
     numbers = (shape.producers, shape.consumers, shape.count, shape.pipeline)
-    sizes = (shape.messages, VALUE_BYTES, shape.streams, shape.tags)
-    words = (program, port, key, shape.mode, *numbers, *sizes, *shape.words)
+    sizes = (shape.messages, shape.value_bytes, shape.streams, shape.tags)
+    more = (shape.reads, shape.window, int(shape.noise), shape.user, PASSWORD)
+    words = (program, port, key, shape.mode, *numbers, *sizes, *more, *shape.words)
     return list(map(str, words))
 
 

@@ -1,11 +1,13 @@
-"""A running server's memory use, and a wait until it is idle."""
+"""A running server's use of memory and CPU, and a wait until it is idle."""
 
 from __future__ import annotations
 
+import os
 import re
 import time
 from pathlib import Path
 
+from tests.support.children import children
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire
 
@@ -18,6 +20,16 @@ def memory_mb(server: ServerProcess) -> dict[str, float]:
     status = Path(f"/proc/{server.pid}/status").read_text()
     found = re.findall(r"(RssAnon|RssFile|VmHWM):\s+(\d+) kB", status)
     return {name: int(kb) / 1024 for name, kb in found}
+
+
+def family_cpu_s(pid: int) -> float:
+    """What a process and its descendants have used, also those that have ended."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    except (FileNotFoundError, ProcessLookupError):  # It has just ended.
+        return 0.0
+    own_s = sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+    return own_s + sum(map(family_cpu_s, children(pid)))
 
 
 def info_number(wire: Wire, section: str, field: str) -> int:

@@ -26,7 +26,7 @@ redis.call('DEL', taken)
 return {#data, redis.call('LLEN', KEYS[2])}
 """
 LOAD_SCRIPT: Command = ("SCRIPT", "LOAD", SCRIPT)
-_DIGEST = sha1(SCRIPT.encode(), usedforsecurity=False).hexdigest()
+DIGEST = sha1(SCRIPT.encode(), usedforsecurity=False).hexdigest()
 VALUE = "x" * 200
 # A job's hash: 8 fields, whose names and values have 260 bytes.
 JOB: Command = (
@@ -42,7 +42,7 @@ JOB: Command = (
     ),
     *("delay", 0, "priority", 0, "processedOn", 17 * 10**11, "finishedOn", 17 * 10**11),
 )
-RUN_SCRIPT: Command = ("EVALSHA", _DIGEST, 3, "id", "wait", "active", VALUE)
+RUN_SCRIPT: Command = ("EVALSHA", DIGEST, 3, "id", "wait", "active", VALUE)
 
 
 def packed(*words: str | int | bytes) -> bytes:
