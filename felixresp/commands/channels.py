@@ -16,7 +16,7 @@ from enum import Enum
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
-from felixresp.commands.glob import compiled
+from felixresp.commands.glob import Glob
 from felixresp.commands.ports import PortKind
 from felixresp.config import KEY_EVENTS
 from felixresp.engine.changes import Change
@@ -100,7 +100,7 @@ class Channels:
         if wants_all_events(client, kind, name):
             self.event_listeners[client.id] += 1
         if kind is Kind.PATTERN and name not in self._matchers:
-            self._matchers[name] = compiled(name)
+            self._matchers[name] = Glob(name).matches
 
     def unsubscribe(self, client: Client, kind: Kind, name: bytes) -> None:
         subscriptions = client.subscriptions

@@ -34,37 +34,45 @@ def only_match(pattern: bytes) -> bytes | None:
     return _ESCAPED.sub(rb"\1", pattern)
 
 
-def compiled(pattern: bytes) -> Match:
-    """Compile a long-lived pattern, whatever its length."""
-    if pattern in (b"", b"*"):
-        return partial(matches, pattern)  # Only these match an empty string.
-    if any(special in pattern for special in (b"?", b"[", b"\\")):
-        return re.compile(_expression(pattern), re.DOTALL).match
-    return partial(_has_runs, pattern.split(b"*"))
+class Glob:
+    """A compiled pattern, for long use and of any length."""
+
+    __slots__ = ("_expression", "_first", "_has_star", "_last", "_middle", "pattern")
+
+    def __init__(self, pattern: bytes) -> None:
+        self.pattern = pattern
+        self._expression: re.Pattern[bytes] | None = None
+        if any(special in pattern for special in (b"?", b"[", b"\\")):
+            self._expression = re.compile(_expression(pattern), re.DOTALL)
+        # Any other pattern consists of literal runs, with stars between them.
+        runs = pattern.split(b"*")
+        self._first, self._middle, self._last = runs[0], runs[1:-1], runs[-1]
+        self._has_star = len(runs) > 1
+
+    def matches(self, text: bytes) -> bool:
+        if not text:
+            return matches(self.pattern, text)
+        if self._expression is not None:
+            return self._expression.match(text) is not None
+        return self._has_runs(text) if self._has_star else text == self.pattern
+
+    def _has_runs(self, text: bytes) -> bool:
+        """A run between two stars matches at its first occurrence, without
+        backtracking."""
+        at, end = len(self._first), len(text) - len(self._last)
+        if at > end or not (text.startswith(self._first) and text.endswith(self._last)):
+            return False
+        for run in self._middle:
+            at = text.find(run, at, end)
+            if at < 0:
+                return False
+            at += len(run)
+        return True
 
 
 @lru_cache
 def _cached(pattern: bytes) -> Match:
-    return compiled(pattern)
-
-
-def _has_runs(runs: Sequence[bytes], text: bytes) -> bool:
-    """Whether the text consists of these literal runs with anything between them. A run
-    between two stars matches at its first occurrence, without backtracking."""
-    first, last = runs[0], runs[-1]
-    if len(runs) == 1:
-        return text == first
-    if not text:
-        return False
-    at, end = len(first), len(text) - len(last)
-    if at > end or not (text.startswith(first) and text.endswith(last)):
-        return False
-    for run in runs[1:-1]:
-        at = text.find(run, at, end)
-        if at < 0:
-            return False
-        at += len(run)
-    return True
+    return Glob(pattern).matches
 
 
 def _expression(pattern: bytes) -> bytes:
@@ -90,7 +98,7 @@ def _expression(pattern: bytes) -> bytes:
     first, *middle, last = [b"", *runs] if len(runs) == 1 else runs
     found = b"".join(b"(?>.*?%b)" % run for run in middle if run)
     anything = b".*" if len(runs) > 1 else b""
-    return b"(?=.)%b%b%b%b\\Z" % (first, found, anything, last)
+    return b"%b%b%b%b\\Z" % (first, found, anything, last)
 
 
 def _class(ranges: Sequence[tuple[int, int]], *, negated: bool) -> bytes:

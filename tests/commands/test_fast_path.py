@@ -135,3 +135,30 @@ def test_the_short_way_is_a_use_of_the_key(line: str) -> None:
 
     assert before == 5
     assert driver.show("OBJECT IDLETIME s") == 0
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["XADD {key} * f v"],
+        ["MULTI", "XADD {key} * f v", "EXEC"],
+        ["EVAL redis.call('XADD',ARGV[1],'*','f','v') 0 {key}"],
+    ],
+)
+def test_a_user_takes_the_fast_path_for_allowed_keys_only(lines, monkeypatch) -> None:
+    keys = []
+
+    def fast_path(_ctx, request):
+        keys.append(request[1])
+        return b"1-0"
+
+    monkeypatch.setitem(FAST_PATHS, b"XADD", fast_path)
+    monkeypatch.setitem(FAST_PATHS, b"xadd", fast_path)
+    driver = Driver()
+    driver.script("ACL SETUSER app on >secret ~own +@all\nAUTH app secret")
+
+    for key in ("own", "foreign"):
+        for line in lines:
+            driver.run(line.format(key=key).encode().split())
+
+    assert keys == [b"own"]

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from felixresp.commands.glob import compiled, matcher, matches, only_match
+from felixresp.commands.glob import Glob, matcher, matches, only_match
 
 
 @pytest.mark.parametrize(
@@ -105,14 +105,14 @@ def test_a_matcher_does_not_try_every_way_to_place_its_stars() -> None:
 
 
 def test_a_run_that_almost_matches_everywhere_is_searched_once() -> None:
-    match = compiled(b"*%bb*" % (b"a" * 1000))
+    match = Glob(b"*%bb*" % (b"a" * 1000)).matches
 
     assert not any(match(b"a" * 100_000) for _ in range(100))
 
 
 @pytest.mark.slow
 def test_a_class_is_read_once_however_many_bytes_it_has() -> None:
-    match = compiled(b"*[^%b]" % (b"a" * 1_000_000))
+    match = Glob(b"*[^%b]" % (b"a" * 1_000_000)).matches
 
     assert match(b"ab")
     assert not match(b"ba")

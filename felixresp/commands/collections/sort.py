@@ -10,8 +10,9 @@ from felixresp.commands.args import Args
 from felixresp.commands.collections.lookup import store
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError
+from felixresp.commands.key_spec import Keys
 from felixresp.commands.ports import PortKind
-from felixresp.commands.row import Keys, Row
+from felixresp.commands.row import Row
 from felixresp.commands.sharding.slot_checks import break_rule
 from felixresp.engine.collections.hash_value import Hash
 from felixresp.engine.collections.list_value import PUSH_RIGHT, ListValue

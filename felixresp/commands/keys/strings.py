@@ -350,10 +350,14 @@ def _add(ctx: Context, key: bytes, increment: int) -> int:
 
 
 def _use_of_set(request: Sequence[bytes]) -> str:
-    options = {arg.upper() for arg in request[3:]}
-    if b"GET" in options:
-        return "RW access update"
-    return "OW update" if options.isdisjoint(COMPARISONS) else "RW update"
+    use = "OW update"
+    for index in range(3, len(request)):
+        option = request[index].upper()
+        if option == b"GET":
+            return "RW access update"
+        if option in COMPARISONS:
+            use = "RW update"
+    return use
 
 
 ROWS: tuple[Row, ...] = (

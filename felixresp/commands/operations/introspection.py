@@ -17,7 +17,8 @@ from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.glob import matches
 from felixresp.commands.help import help_row
-from felixresp.commands.row import Flags, Keys, Row
+from felixresp.commands.key_spec import Keys
+from felixresp.commands.row import Flags, Row
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply, Set, Simple
 

@@ -86,10 +86,15 @@ def log_refusal(ctx: Context, reason: bytes, subject: bytes, user: bytes) -> Non
 def _refusal(
     ctx: Context, command: Command, request: Sequence[bytes]
 ) -> Refusal | None:
+    found = ctx.client.user.check(command, request)
+    if found is None:
+        return None
+    # The guest has no permissions of its own, but may act as the default user.
     user = ctx.server.users.effective_user(ctx.client)
-    if user is None and not command.no_auth:
+    if user is None:
         raise CommandError(NO_AUTH)
-    found = user.check(command, request) if user else None
+    if user is not ctx.client.user:
+        found = user.check(command, request)
     if found is not None:
         log_refusal(ctx, _NAMES[found.reason], found.subject, ctx.user)
     return found

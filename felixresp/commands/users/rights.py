@@ -8,14 +8,12 @@ it. A selector without group rules allows its commands on every group, as in Red
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
 from copy import copy
-from dataclasses import dataclass
 from enum import IntEnum
-from functools import lru_cache
 
 from felixresp.commands.command import READ_OPTIONS, Command
-from felixresp.commands.glob import Match
+from felixresp.commands.glob import Glob
+from felixresp.commands.key_spec import READ, WRITE, Keys
 
 
 class Reason(IntEnum):
@@ -27,42 +25,43 @@ class Reason(IntEnum):
     CHANNEL = 4
 
 
-@dataclass(frozen=True, slots=True)
 class Refusal:
     """A denial. ``subject`` is the command name, key, channel or ``key/group``."""
 
-    reason: Reason
-    subject: bytes
-    index: int = 0  # Index of the key or channel in the request.
+    __slots__ = ("index", "reason", "subject")
+
+    def __init__(self, reason: Reason, subject: bytes, index: int = 0) -> None:
+        self.reason = reason
+        self.subject = subject
+        self.index = index  # Of the key or channel in the request.
 
 
-@dataclass(frozen=True, slots=True)
 class KeyPattern:
-    pattern: bytes
-    read: bool
-    write: bool
-    matches: Match
+    """Never changed: copies of a selector share it."""
 
-    def covers(self, key: bytes, *, read: bool, write: bool) -> bool:
-        return (
-            (self.read or not read)
-            and (self.write or not write)
-            and bool(self.matches(key))
-        )
+    __slots__ = ("glob", "permissions")
+
+    def __init__(self, glob: Glob, permissions: int) -> None:
+        self.glob = glob
+        self.permissions = permissions
+
+    def allows(self, needed: int) -> bool:
+        return self.permissions & needed == needed
 
     def __bytes__(self) -> bytes:
-        if self.read and self.write:
-            return b"~" + self.pattern
-        return (b"%R~" if self.read else b"%W~") + self.pattern
+        prefix = {READ: b"%R~", WRITE: b"%W~"}.get(self.permissions, b"~")
+        return prefix + self.glob.pattern
 
 
-@dataclass(frozen=True, slots=True)
 class GroupPattern:
-    matches_key: Match
-    matches_group: Match
+    __slots__ = ("_group", "_key")
+
+    def __init__(self, key: Glob, group: Glob) -> None:
+        self._key = key
+        self._group = group
 
     def covers(self, key: bytes, group: bytes) -> bool:
-        return bool(self.matches_key(key) and self.matches_group(group))
+        return self._key.matches(key) and self._group.matches(group)
 
 
 class Selector:
@@ -100,7 +99,7 @@ class Selector:
         self.all_keys = False
         self.keys: dict[bytes, KeyPattern] = {}
         self.all_channels = all_channels
-        self.channels: dict[bytes, Match] = {}
+        self.channels: dict[bytes, Glob] = {}
         self.all_groups = True
         self.groups: dict[bytes, GroupPattern] = {}  # Keyed by key/group.
 
@@ -121,33 +120,62 @@ class Selector:
         )
         return everything and self.all_keys and self.all_groups
 
-    def check(self, command: Command, request: Sequence[bytes]) -> Refusal | None:
-        name = command.name
+    def check(self, command: Command, request: list[bytes]) -> Refusal | None:
+        name, keys = command.name, command.keys
         if name not in self.allowed and not self._allows_first_arg(name, request):
             return Refusal(Reason.COMMAND, name)
-        if command.keys is not None and not self.all_keys:
-            for index, key, read, write in _keys(command, request):
-                if not self._covers_key(key, read=read, write=write):
-                    return Refusal(Reason.KEY, key, index)
-        if command.names_group and not self.all_groups:
-            for index, key, group in _groups(command, request):
-                if not self.covers_group(key, group):
-                    return Refusal(Reason.GROUP, b"%b/%b" % (key, group), index)
-        if command.names_channel and not self.all_channels:
-            is_pattern = name == b"psubscribe"
-            for index, channel in _channels(command, request):
-                if not self.covers_channel(channel, is_pattern=is_pattern):
-                    return Refusal(Reason.CHANNEL, channel, index)
+        if command.names_channel:
+            return None if self.all_channels else self._check_channels(name, request)
+        if keys is None or keys.are_channels:
+            return None
+        found = None if self.all_keys else self._check_keys(command, keys, request)
+        if found is None and command.names_group and not self.all_groups:
+            return self._check_groups(keys, request)
+        return found
+
+    def _check_keys(
+        self, command: Command, keys: Keys, request: list[bytes]
+    ) -> Refusal | None:
+        permissions = keys.permissions_in(request)
+        indexes = _stream_indexes(request) if keys.keyword else keys.indexes(request)
+        for at, index in enumerate(indexes):
+            if index == command.xadd_at:  # Checked apart: see User.check().
+                continue
+            needed = permissions[min(at, len(permissions) - 1)]
+            if not self._covers_key(request[index], needed):
+                return Refusal(Reason.KEY, request[index], index)
         return None
 
-    def check_xadd(self, request: Sequence[bytes], index: int) -> Refusal | None:
+    def _check_groups(self, keys: Keys, request: list[bytes]) -> Refusal | None:
+        """The group name follows the key. In XREADGROUP it follows GROUP; if that is
+        repeated the last one counts, but all are checked."""
+        if keys.keyword:
+            indexes, groups = _stream_indexes(request), _group_names(request)
+        else:
+            indexes, groups = [keys.first], [request[keys.first + 1]]
+        for index in indexes:
+            key = request[index]
+            for group in groups:
+                if not self.covers_group(key, group):
+                    return Refusal(Reason.GROUP, b"%b/%b" % (key, group), index)
+        return None
+
+    def _check_channels(self, name: bytes, request: list[bytes]) -> Refusal | None:
+        """PUBLISH has one channel. All arguments of SUBSCRIBE are channels."""
+        is_pattern = name == b"psubscribe"
+        for index in range(1, 2 if name.endswith(b"publish") else len(request)):
+            if not self.covers_channel(request[index], is_pattern=is_pattern):
+                return Refusal(Reason.CHANNEL, request[index], index)
+        return None
+
+    def check_xadd(self, request: list[bytes], index: int) -> Refusal | None:
         """Check an XADD to the key at ``index`` of another command's request."""
         key = request[index]
         if b"xadd" not in self.allowed and not self._allows_first_arg(
             b"xadd", [b"", key]
         ):
             return Refusal(Reason.COMMAND, b"xadd")
-        if not self._covers_key(key, read=False, write=True):
+        if not self._covers_key(key, WRITE):
             return Refusal(Reason.KEY, key, index)
         return None
 
@@ -162,29 +190,29 @@ class Selector:
         if self.all_channels or (is_pattern and name in self.channels):
             return True
         return not is_pattern and any(
-            matches(name) for matches in self.channels.values()
+            glob.matches(name) for glob in self.channels.values()
         )
 
     def may_manage(self, key: bytes, group: bytes) -> bool:
         return (
             self.manages
-            and self._covers_key(key, read=False, write=True)
+            and self._covers_key(key, WRITE)
             and self.covers_group(key, group)
         )
 
     def may_see(self, command: bytes, key: bytes, group: bytes | None) -> bool:
         return (
             command in self.allowed
-            and self._covers_key(key, read=True, write=False)
+            and self._covers_key(key, READ)
             and (group is None or self.covers_group(key, group))
         )
 
     def may_read_any_key(self, command: bytes) -> bool:
         every = self.keys.get(b"*")
-        readable = self.all_keys or (every is not None and every.read)
+        readable = self.all_keys or (every is not None and every.allows(READ))
         return readable and command in self.allowed
 
-    def _allows_first_arg(self, name: bytes, request: Sequence[bytes]) -> bool:
+    def _allows_first_arg(self, name: bytes, request: list[bytes]) -> bool:
         first_args = self.first_args.get(name)
         return (
             first_args is not None
@@ -192,9 +220,9 @@ class Selector:
             and request[1].lower() in first_args
         )
 
-    def _covers_key(self, key: bytes, *, read: bool, write: bool) -> bool:
+    def _covers_key(self, key: bytes, needed: int) -> bool:
         return self.all_keys or any(
-            pattern.covers(key, read=read, write=write)
+            pattern.allows(needed) and pattern.glob.matches(key)
             for pattern in self.keys.values()
         )
 
@@ -224,80 +252,29 @@ class Selector:
         return b" ".join((*filter(None, parts), self.show_commands()))
 
 
-def _keys(
-    command: Command, request: Sequence[bytes]
-) -> Iterator[tuple[int, bytes, bool, bool]]:
-    """Yield each key's index, the key, and whether it is read and written."""
-    keys = command.keys
-    assert keys is not None
-    if keys.are_channels:
-        return
-    if keys.keyword:
-        read, write = _needs(keys.uses[0])
-        for index, key in _stream_keys(request):
-            yield index, key, read, write
-        return
-    uses = keys.uses_in(request)
-    for at, index in enumerate(keys.indexes(request)):
-        if index != command.xadd_at:  # Checked apart: see User.check().
-            read, write = _needs(uses[min(at, len(uses) - 1)])
-            yield index, request[index], read, write
-
-
-@lru_cache
-def _needs(use: str) -> tuple[bool, bool]:
-    """Return whether key flags need read and write permission. If they need neither,
-    any matching pattern suffices."""
-    flags = set(use.split())
-    return "access" in flags, bool(flags & {"insert", "delete", "update"})
-
-
-def _groups(
-    command: Command, request: Sequence[bytes]
-) -> Iterator[tuple[int, bytes, bytes]]:
-    """Yield the key's index, the key and the name of each group in the request.
-
-    The group name follows the key. In XREADGROUP it follows GROUP; if that is repeated
-    the last one counts, but all are checked.
-    """
-    keys = command.keys
-    assert keys is not None
-    if not keys.keyword:
-        yield keys.first, request[keys.first], request[keys.first + 1]
-        return
-    names = [
-        request[index + 1]
-        for index in _options(request)
-        if request[index].upper() == b"GROUP"
-    ]
-    for index, key in _stream_keys(request):
-        for name in names:
-            yield index, key, name
-
-
-def _channels(
-    command: Command, request: Sequence[bytes]
-) -> Iterator[tuple[int, bytes]]:
-    """Yield the channels with their indexes: one for PUBLISH, all for SUBSCRIBE."""
-    end = 2 if command.name.endswith(b"publish") else len(request)
-    return enumerate(request[1:end], 1)
-
-
-def _stream_keys(request: Sequence[bytes]) -> Iterator[tuple[int, bytes]]:
-    """Yield the keys of XREAD or XREADGROUP as their handlers parse them: a group or
+def _stream_indexes(request: list[bytes]) -> list[int]:
+    """Find the keys of XREAD or XREADGROUP as their handlers parse them: a group or
     consumer named STREAMS does not start the key list."""
-    for index in _options(request):
-        if request[index].upper() == b"STREAMS":
-            half = (len(request) - index - 1) // 2
-            yield from enumerate(request[index + 1 : index + 1 + half], index + 1)
+    first = _find_option(request, b"STREAMS", 1) + 1
+    return [first + at for at in range((len(request) - first) // 2)]
 
 
-def _options(request: Sequence[bytes]) -> Iterator[int]:
-    """Yield the indexes of the options up to STREAMS, skipping their values."""
-    index = 1
+def _group_names(request: list[bytes]) -> list[bytes]:
+    groups, index = [], 1
+    while (index := _find_option(request, b"GROUP", index)) < len(request):
+        groups.append(request[index + 1])
+        index += 1 + READ_OPTIONS[b"GROUP"]
+    return groups
+
+
+def _find_option(request: list[bytes], wanted: bytes, index: int) -> int:
+    """Search the options from ``index`` up to STREAMS, skipping their values. Returns
+    the request's length if it is not among them."""
     while index < len(request) - 1:
-        yield index
         option = request[index].upper()
+        if option == wanted:
+            return index
         if option == b"STREAMS":
-            return
+            break
         index += 1 + READ_OPTIONS.get(option, 0)
+    return len(request)

@@ -10,7 +10,8 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 
 from felixresp.commands.command import Command
-from felixresp.commands.glob import compiled
+from felixresp.commands.glob import Glob
+from felixresp.commands.key_spec import READ, WRITE
 from felixresp.commands.users.acl_texts import (
     RULE_AFTER_ALL_CHANNELS,
     RULE_AFTER_ALL_KEYS,
@@ -198,7 +199,7 @@ def _change_by_prefix(selector: Selector, rule: bytes, catalog: Catalog) -> None
                 raise RuleError(rule, RULE_AFTER_ALL_CHANNELS)
             _refuse_space(rule)
             if rule[1:] not in selector.channels:
-                selector.channels[rule[1:]] = compiled(rule[1:])
+                selector.channels[rule[1:]] = Glob(rule[1:])
         case b"+" | b"-" if rule[1:2] == b"@":
             _change_category(selector, rule.lower(), catalog)
         case b"+" | b"-":
@@ -217,12 +218,9 @@ def _add_key(selector: Selector, rule: bytes) -> None:
     if modes not in (b"R", b"W", b"RW", b"WR"):
         raise RuleError(rule, RULE_SYNTAX)
     _refuse_space(rule)
-    read, write = b"R" in modes, b"W" in modes
-    known = selector.keys.get(pattern)
-    if known is not None:
-        read, write = read or known.read, write or known.write
-    matches = compiled(pattern) if known is None else known.matches
-    selector.keys[pattern] = KeyPattern(pattern, read, write, matches)
+    permissions = (READ if b"R" in modes else 0) | (WRITE if b"W" in modes else 0)
+    known = selector.keys.get(pattern) or KeyPattern(Glob(pattern), 0)
+    selector.keys[pattern] = KeyPattern(known.glob, known.permissions | permissions)
 
 
 def _add_group(selector: Selector, rule: bytes) -> None:
@@ -236,7 +234,7 @@ def _add_group(selector: Selector, rule: bytes) -> None:
         raise RuleError(rule, RULE_BAD_GROUP)
     selector.all_groups = False
     if text not in selector.groups:
-        selector.groups[text] = GroupPattern(compiled(key), compiled(group))
+        selector.groups[text] = GroupPattern(Glob(key), Glob(group))
 
 
 def _last_slash(text: bytes) -> int:

@@ -1,8 +1,4 @@
-"""An ACL user: passwords, flags and selectors.
-
-Every command checks its user's permissions, so this module is compiled. That is why it
-is separate from the selectors.
-"""
+"""An ACL user: passwords, flags and selectors."""
 
 from __future__ import annotations
 
@@ -50,10 +46,11 @@ class User:
         """For the default user: whether new connections need no authentication."""
         return self.no_password and self.enabled
 
-    def check(self, command: Command, request: Sequence[bytes]) -> Refusal | None:
+    def check(self, command: Command, words: Sequence[bytes]) -> Refusal | None:
         """Return why the request is denied, or None if it is allowed."""
         if command.no_auth or (self.unrestricted and not command.names_channel):
             return None
+        request = words if isinstance(words, list) else list(words)
         worst = None
         for selector in self.selectors:
             found = selector.check(command, request)
@@ -63,7 +60,7 @@ class User:
                 worst = found
         return worst
 
-    def _check_xadd(self, request: Sequence[bytes], index: int) -> Refusal | None:
+    def _check_xadd(self, request: list[bytes], index: int) -> Refusal | None:
         """Any selector may allow XACKADD's second half, as if it were sent apart."""
         if not index:
             return None
