@@ -222,7 +222,7 @@ def note_reply(group: Group, ids: Sequence[EntryID]) -> None:
                 return
 
 
-def share_progress(consumers: Sequence[Consumer]) -> None:
+def share_progress(consumers: list[Consumer]) -> None:
     """From now on these consumers, of different streams, count as one worker."""
     if len(consumers) > 1:
         shared = _progress_of(consumers[0])
