@@ -7,10 +7,12 @@ takes it, so also after the claim expired, if the consumer may have it again.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from felixresp.engine.groups.claims import is_held_back, still_claimed
 from felixresp.engine.groups.consumers.handouts import NACKS, Consumer
+from felixresp.engine.groups.consumers.held import held_from
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MIN_ID, EntryID
 
@@ -29,6 +31,13 @@ def owner_of(group: Group, id_: EntryID) -> Consumer | None:
     if id_ in group.owed and not room_for_expired(group):
         return None
     return group.pending[id_].consumer
+
+
+def owned_from(group: Group, consumer: Consumer, start: EntryID) -> Iterator[EntryID]:
+    """Yield the consumer's IDs from ``start`` on, ascending."""
+    for id_ in held_from(group, consumer, start):
+        if owner_of(group, id_) is consumer:
+            yield id_
 
 
 def count_owned(group: Group, consumer: Consumer) -> int:
