@@ -1,7 +1,9 @@
-"""The commands of BullMQ's and RQ's jobs stay in code that mypyc compiles."""
+"""The commands of a job stay in code that mypyc compiles, whoever the user is."""
 
 import sys
 from pathlib import Path
+
+import pytest
 
 import felixresp
 from felixresp.protocol.encoder import encode
@@ -9,7 +11,7 @@ from felixresp.storage.formats.codec import encode_changes
 from tests.commands.driver import Driver
 
 PACKAGE = Path(felixresp.__file__).parent
-JOB = """
+BULLMQ_AND_RQ = """
 INCR id
 HMSET job name mail data {}
 XADD events MAXLEN ~ 10000 * event added
@@ -36,6 +38,55 @@ LREM active -1 job
 EXEC
 DEL job lock
 """
+ONE_STREAM = """
+XADD q:high {id} job mail
+XREADGROUP GROUP workers ann COUNT 1 BLOCK 10 STREAMS q:high >
+XACK q:high workers {id}
+XADD q:low * job mail
+"""
+SEVERAL_STREAMS = """
+XADD q:high {id} job mail
+XADD q:low {id} job mail
+XREADGROUP GROUP workers ann COUNT 1 BLOCK 10 STREAMS q:high q:held q:low > > >
+XACK q:high workers {id}
+XACK q:low workers {id}
+XREADGROUP GROUP workers ann STREAMS q:high q:low > >
+XREAD COUNT 1 STREAMS q:high q:low 0 0
+"""
+RECOVERY_LOOP = """
+XAUTOCLAIM q:held workers ann 600000 0-0 COUNT 100
+XPENDING q:held workers
+XPENDING q:held workers - + 100
+XPENDING q:held workers - + 100 bob
+XPENDING q:held workers IDLE 600000 - + 100
+XCLAIM q:held workers ann 600000 1-0
+XREADGROUP GROUP workers ann STREAMS q:held >
+"""
+SCRIPT = """
+EVAL redis.call('SET',KEYS[1],1,'PX',9);redis.call('DEL',KEYS[1],'job') 1 lock
+"""
+JOBS = {
+    "BullMQ and RQ": BULLMQ_AND_RQ,
+    "one stream": ONE_STREAM,
+    "several streams": SEVERAL_STREAMS,
+    "recovery loop": RECOVERY_LOOP,
+    "script": SCRIPT,
+}
+USERS = {
+    "unrestricted": "~* +@all",
+    "key patterns": "~lock ~q:* ~j*b ~[a-z]* +@all -@dangerous",
+    "group rules": "%RW~* group:q:*/workers +@all",
+    "selector": "~other +@all (~?* +@all)",
+}
+SETUP = """
+XGROUP CREATE q:high workers 0 MKSTREAM
+XGROUP CREATE q:low workers 0 MKSTREAM
+XGROUP CREATE q:held workers 0 MKSTREAM
+XADD q:held 1-0 job mail
+XREADGROUP GROUP workers bob STREAMS q:held >
+ACL SETUSER app on >secret {rules}
+AUTH app secret
+"""
 
 
 def compiled_files():
@@ -43,23 +94,27 @@ def compiled_files():
     return {str(PACKAGE.parent / name) for name in names}
 
 
-def test_a_job_enters_no_interpreted_function():
+@pytest.mark.parametrize("user", USERS)
+@pytest.mark.parametrize("job", JOBS)
+def test_a_job_enters_no_interpreted_function(job, user):
     driver, entered = Driver(), set()
-    requests = [line.encode().split() for line in JOB.strip().splitlines()]
+    driver.script(SETUP.format(rules=USERS[user]))
+    assert driver.client.user.name == b"app"
 
     def note(frame, event, _):
         if event == "call":
             entered.add((frame.f_code.co_filename, frame.f_code.co_qualname))
 
-    def run_job():
-        for request in requests:
+    def run_job(id_):
+        for line in JOBS[job].replace("{id}", id_).strip().splitlines():
+            request = line.encode().split()
             assert not encode(driver.run(request), 2).startswith(b"-")
             encode_changes(driver.changes)
 
-    run_job()  # It creates the stream, and fills the caches.
+    run_job("1-0")  # It creates the stream, and fills the caches.
     sys.setprofile(note)
     try:
-        run_job()
+        run_job("2-0")
     finally:
         sys.setprofile(None)
 
