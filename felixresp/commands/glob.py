@@ -7,8 +7,10 @@ product of the two lengths.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache, partial
+
+from felixresp.system.gil import in_slices
 
 # Below, 0x2A is *, 0x3F is ?, 0x5B is [, 0x5C is \ and 0x5D is ].
 
@@ -25,6 +27,11 @@ def matcher(pattern: bytes) -> Match:
     if len(pattern) > _COMPILED_BYTES_MAX:
         return partial(matches, pattern)
     return _cached(pattern)
+
+
+def matching(pattern: bytes, texts: Iterable[bytes]) -> list[bytes]:
+    match = matcher(pattern)
+    return [text for some in in_slices(texts) for text in some if match(text)]
 
 
 def only_match(pattern: bytes) -> bytes | None:
@@ -76,7 +83,7 @@ def _cached(pattern: bytes) -> Match:
 
 
 def _expression(pattern: bytes) -> bytes:
-    """Translate a pattern to a regular expression that matches runs like _has_runs."""
+    """Translate a pattern to a regular expression that matches runs as Glob does."""
     runs, pos = [b""], 0
     while pos < len(pattern):
         byte = pattern[pos]

@@ -6,13 +6,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import TypeVar
+from typing import Final, TypeVar
 
 _T = TypeVar("_T")
+SLICE: Final = 1024  # Short steps that may run without a break.
+
+
+def let_threads_run() -> None:
+    """Entering the interpreter is enough: a thread that waits gets the GIL."""
 
 
 def in_slices(items: Iterable[_T]) -> Iterator[list[_T]]:
     """Between two slices, a thread that waits gets the GIL. Pairs stay together."""
     left = iter(items)
-    while some := list(islice(left, 1024)):
+    while some := list(islice(left, SLICE)):
         yield some

@@ -1,6 +1,7 @@
 """The commands of a job stay in code that mypyc compiles, whoever the user is."""
 
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 import felixresp
 from felixresp.protocol.encoder import encode
 from felixresp.storage.formats.codec import encode_changes
+from felixresp.system.gil import SLICE
 from tests.commands.driver import Driver
 
 PACKAGE = Path(felixresp.__file__).parent
@@ -94,32 +96,69 @@ def compiled_files():
     return {str(PACKAGE.parent / name) for name in names}
 
 
-@pytest.mark.parametrize("user", USERS)
-@pytest.mark.parametrize("job", JOBS)
-def test_a_job_enters_no_interpreted_function(job, user):
-    driver, entered = Driver(), set()
-    driver.script(SETUP.format(rules=USERS[user]))
-    assert driver.client.user.name == b"app"
+@contextmanager
+def interpreted_calls():
+    """Collect the names of our functions that are entered and not compiled."""
+    names, compiled = [], compiled_files()
 
     def note(frame, event, _):
-        if event == "call":
-            entered.add((frame.f_code.co_filename, frame.f_code.co_qualname))
+        file = frame.f_code.co_filename
+        # "<string>" is what a dataclass or a named tuple generates.
+        is_ours = file.startswith((str(PACKAGE), "<string>"))
+        if event == "call" and is_ours and file not in compiled:
+            names.append(frame.f_code.co_qualname)
 
-    def run_job(id_):
-        for line in JOBS[job].replace("{id}", id_).strip().splitlines():
-            request = line.encode().split()
-            assert not encode(driver.run(request), 2).startswith(b"-")
-            encode_changes(driver.changes)
-
-    run_job("1-0")  # It creates the stream, and fills the caches.
     sys.setprofile(note)
     try:
-        run_job("2-0")
+        yield names
     finally:
         sys.setprofile(None)
 
-    # "<string>" is what a dataclass or a named tuple generates.
-    ours = {each for each in entered if each[0].startswith((str(PACKAGE), "<string>"))}
-    compiled = compiled_files()
+
+@pytest.mark.parametrize("user", USERS)
+@pytest.mark.parametrize("job", JOBS)
+def test_a_job_enters_no_interpreted_function(job, user):
+    driver = Driver()
+    driver.script(SETUP.format(rules=USERS[user]))
+    assert driver.client.user.name == b"app"
+
+    def run_job(id_):
+        for line in JOBS[job].replace("{id}", id_).strip().splitlines():
+            assert not encode(driver.run(line.encode().split()), 2).startswith(b"-")
+            encode_changes(driver.changes)
+
+    run_job("1-0")  # It creates the stream, and fills the caches.
+    with interpreted_calls() as names:
+        run_job("2-0")
+
     twins = {"pack_id"}  # Only the Python twins of native.c call it here.
-    assert {name for file, name in ours if file not in compiled} <= twins
+    assert set(names) <= twins
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "KEYS *:none",
+        "SCAN 0 MATCH *:none COUNT 9999",
+        "SSCAN set 0 MATCH *:none COUNT 9999",
+        "XPENDING q g - + 9999",
+        "XPENDING q g IDLE 600000 - + 1 ann",
+        "XAUTOCLAIM q g bob 600000 0-0 COUNT 9999",
+        pytest.param("MSET" + " key value" * 300, id="permissions for many keys"),
+    ],
+)
+def test_a_long_command_lets_the_heartbeat_thread_run(line):
+    """Only the interpreter hands over the GIL."""
+    driver = Driver()
+    driver.script(SETUP.format(rules=USERS["key patterns"] + " +keys"))
+    driver.run("XGROUP CREATE q g 0 MKSTREAM")
+    for number in range(3 * SLICE):
+        driver.run([b"SET", b"key:%d" % number, b"1"])
+        driver.run([b"SADD", b"set", b"member:%d" % number])
+        driver.run(b"XADD q * job mail".split())
+        driver.run(b"XREADGROUP GROUP g ann STREAMS q >".split())
+
+    with interpreted_calls() as names:
+        driver.run(line)
+
+    assert names.count("let_threads_run") + names.count("in_slices") >= 3

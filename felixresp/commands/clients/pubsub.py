@@ -25,7 +25,7 @@ from felixresp.commands.context import (
     Outcome,
 )
 from felixresp.commands.error_texts import CommandError, bad_subcommand
-from felixresp.commands.glob import matcher
+from felixresp.commands.glob import matching
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, key_range, one_key
 from felixresp.config import MiB
@@ -162,8 +162,7 @@ def _active(ctx: Context, args: Args, kind: Kind) -> Reply:
     names = ctx.server.channels.names(kind)
     if not args:
         return names
-    match = matcher(args.bytes())
-    return [name for name in names if match(name)]
+    return matching(args.bytes(), names)
 
 
 def _subscriber_counts(ctx: Context, args: Args, kind: Kind) -> Reply:

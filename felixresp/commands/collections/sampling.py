@@ -7,7 +7,7 @@ from typing import Final
 from felixresp.commands.args import INT64_MAX, INT64_MIN, Args, integer
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError
-from felixresp.commands.glob import matcher
+from felixresp.commands.glob import matching
 from felixresp.engine.collections.member_collection import MemberCollection
 from felixresp.engine.collections.members import Page
 
@@ -48,8 +48,7 @@ def scan_members(
         if not cursor or len(found) >= count:
             break
     if pattern != b"*":
-        match = matcher(pattern)
-        found = {member: held for member, held in found.items() if match(member)}
+        found = {member: found[member] for member in matching(pattern, found)}
     return b"%d" % cursor, found, with_values
 
 

@@ -13,7 +13,7 @@ from felixresp.commands.error_texts import (
     invalid_expire,
     shown,
 )
-from felixresp.commands.glob import matcher
+from felixresp.commands.glob import matching
 from felixresp.commands.lookup import database, refuse_in_cluster
 from felixresp.commands.row import Row, key_range, one_key
 from felixresp.commands.sharding.slot_checks import refuse_other_database
@@ -79,8 +79,7 @@ def keys(ctx: Context, args: Args) -> Reply:
     names = ctx.keyspace.keys(ctx.client.db)
     if pattern == b"*":
         return list(names)
-    match = matcher(pattern)
-    return [name for name in names if match(name)]
+    return matching(pattern, names)
 
 
 def randomkey(ctx: Context, _args: Args) -> Reply:
@@ -115,8 +114,7 @@ def scan(ctx: Context, args: Args) -> Reply:
         cursor, names = keyspace.scan(db, cursor if its_run == run else 0, count)
         cursor = cursor and (cursor * _RUNS + run) * SHARDS_MAX + shard.id
     if pattern != b"*":
-        match = matcher(pattern)
-        names = [name for name in names if match(name)]
+        names = matching(pattern, names)
     if wanted:
         names = [name for name in names if type_name(keyspace.get(db, name)) == wanted]
     return [b"%d" % cursor, names]

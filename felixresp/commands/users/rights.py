@@ -10,10 +10,14 @@ from __future__ import annotations
 
 from copy import copy
 from enum import IntEnum
+from typing import Final
 
 from felixresp.commands.command import READ_OPTIONS, Command
 from felixresp.commands.glob import Glob
 from felixresp.commands.key_spec import READ, WRITE, Keys
+from felixresp.system.gil import let_threads_run
+
+_SLICE_ARGS: Final = 63  # Odd, as the keys of MSET have only odd indexes.
 
 
 class Reason(IntEnum):
@@ -141,6 +145,7 @@ class Selector:
         for at, index in enumerate(indexes):
             if index == command.xadd_at:  # Checked apart: see User.check().
                 continue
+            _share_gil(index)
             needed = permissions[min(at, len(permissions) - 1)]
             if not self._covers_key(request[index], needed):
                 return Refusal(Reason.KEY, request[index], index)
@@ -154,6 +159,7 @@ class Selector:
         else:
             indexes, groups = [keys.first], [request[keys.first + 1]]
         for index in indexes:
+            _share_gil(index)
             key = request[index]
             for group in groups:
                 if not self.covers_group(key, group):
@@ -164,6 +170,7 @@ class Selector:
         """PUBLISH has one channel. All arguments of SUBSCRIBE are channels."""
         is_pattern = name == b"psubscribe"
         for index in range(1, 2 if name.endswith(b"publish") else len(request)):
+            _share_gil(index)
             if not self.covers_channel(request[index], is_pattern=is_pattern):
                 return Refusal(Reason.CHANNEL, request[index], index)
         return None
@@ -250,6 +257,12 @@ class Selector:
             channels = b"resetchannels %b" % channels
         parts = (self.show_keys(), channels.rstrip(b" "), self.show_groups())
         return b" ".join((*filter(None, parts), self.show_commands()))
+
+
+def _share_gil(index: int) -> None:
+    """Each of thousands of arguments may meet thousands of patterns."""
+    if index % _SLICE_ARGS == 0:
+        let_threads_run()
 
 
 def _stream_indexes(request: list[bytes]) -> list[int]:
