@@ -8,8 +8,8 @@ from typing import Final
 
 from felixresp.commands.args import NO_LIMIT
 from felixresp.commands.context import Answer, Block, Context
-from felixresp.commands.groups.idle_hints import apply_hint
 from felixresp.commands.lookup import member_of
+from felixresp.commands.streams.idle_hints import apply_hint
 from felixresp.engine.groups.consumers.learning import learn, learn_from_poll
 from felixresp.engine.groups.consumers.progress import note_reply
 from felixresp.engine.groups.dlq.isolation import SharedReply

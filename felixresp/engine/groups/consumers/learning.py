@@ -2,7 +2,7 @@
 
 A worker that takes over claims only after some min-idle-time may itself need that long
 for a job. XAUTOCLAIM and CLAIM state that time. XPENDING IDLE and XCLAIM only hint at
-it, as monitors and people send them too: see commands/groups/idle_hints.py.
+it, as monitors and people send them too: see commands/streams/idle_hints.py.
 """
 
 from __future__ import annotations
