@@ -17,10 +17,10 @@ from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, one_key
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Consumer
-from felixresp.engine.groups.consumers.held import held_from
 from felixresp.engine.groups.consumers.ownership import (
     count_owned,
     name_of_unowned,
+    owned_from,
     owner_of,
 )
 from felixresp.engine.groups.group import Group
@@ -205,8 +205,7 @@ def _full_group(group: Group, count: int | None, resp: int) -> Reply:
 
 
 def _first_owned(group: Group, consumer: Consumer, count: int | None) -> list[EntryID]:
-    held = held_from(group, consumer, MIN_ID)
-    return list(islice((id_ for id_ in held if owner_of(group, id_)), count))
+    return list(islice(owned_from(group, consumer, MIN_ID), count))
 
 
 def _full_pending(group: Group, ids: Iterable[EntryID]) -> Reply:
@@ -216,7 +215,7 @@ def _full_pending(group: Group, ids: Iterable[EntryID]) -> Reply:
         owner = owner_of(group, id_)
         name = owner.name if owner else name_of_unowned(group, id_)
         handed_ms = group.pending[id_].handed_ms if owner else 0
-        rows.append([format_id(id_), name, handed_ms, group.tally(id_).deliveries])
+        rows.append([format_id(id_), name, handed_ms, group.deliveries(id_)])
     return rows
 
 
@@ -225,7 +224,7 @@ def _full_consumer(
 ) -> bytes:
     """Encode one consumer directly as RESP, since there may be ten thousand."""
     rows: list[Reply] = [
-        [format_id(id_), group.pending[id_].handed_ms, group.tally(id_).deliveries]
+        [format_id(id_), group.pending[id_].handed_ms, group.deliveries(id_)]
         for id_ in ids
     ]
     name, seen_ms, active_ms = consumer.name, consumer.seen_ms, consumer.active_ms
