@@ -162,3 +162,16 @@ def test_a_long_command_lets_the_heartbeat_thread_run(line):
         driver.run(line)
 
     assert names.count("let_threads_run") + names.count("in_slices") >= 3
+
+
+def test_a_long_transaction_lets_the_heartbeat_thread_run():
+    driver = Driver()
+    driver.script(SETUP.format(rules=USERS["key patterns"]))
+    driver.run("MULTI")
+    for _ in range(3 * SLICE):
+        driver.run(b"SET key value".split())
+
+    with interpreted_calls() as names:
+        driver.run("EXEC")
+
+    assert names.count("let_threads_run") >= 3
