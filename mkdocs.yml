@@ -1,10 +1,10 @@
-# The manual as a site: `pip install -r docs/requirements.txt && mkdocs build --strict`,
-# or `tox -e docs`. Both fail on any warning.
+# The manual as a site, built by Zensical: `tox -e docs` writes site/, and fails on any
+# warning. Zensical ignores `hooks`, and a page that `nav` omits: tests/docs checks that.
 site_name: felixresp
 use_directory_urls: false  # So that site/index.html works without a web server.
 
 theme:
-  name: material
+  variant: classic
   font: false  # The reader's own fonts: the site loads nothing from other hosts.
   features:
     - content.code.copy
@@ -22,13 +22,13 @@ theme:
       scheme: slate
       toggle: {icon: material/weather-sunny, name: Switch to light mode}
 extra_css: [theme/manual.css]
-hooks: [docs/theme/hooks.py]
 exclude_docs: |
   /requirements.txt
-  /theme/hooks.py
+  /theme/manual_markup.py
   __pycache__/
 
 markdown_extensions:
+  - docs.theme.manual_markup:Markup  # `python -m` puts the checkout on the path.
   - pymdownx.highlight
   - pymdownx.superfences
   - toc:
@@ -59,7 +59,6 @@ plugins:
             show_source: false
 
 validation:
-  omitted_files: warn
   absolute_links: warn
   unrecognized_links: warn
   anchors: warn

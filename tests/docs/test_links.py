@@ -81,3 +81,10 @@ def test_the_first_page_of_the_manual_links_to_every_other() -> None:
     linked = {DOCS / name for name in re.findall(r"\]\(([^)#]+)", first.read_text())}
 
     assert set(DOCS.rglob("*.md")) - linked == {first}
+
+
+def test_the_navigation_of_the_site_has_every_page() -> None:
+    nav = (ROOT / "mkdocs.yml").read_text().partition("\nnav:\n")[2]
+    listed = re.findall(r"^ +- (?:.+: )?(\S+\.md)$", nav, re.MULTILINE)
+
+    assert {DOCS / name for name in listed} == set(DOCS.rglob("*.md"))
