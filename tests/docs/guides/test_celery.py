@@ -279,7 +279,7 @@ class TestFromCelery:
 
         assert outcomes == ["retry", "retry", "dead"]
         assert names["payments"].charge.mock_calls == 3 * [
-            call(17, idempotency_key=job.id)
+            call(17, idempotency_key=f"charge-17-{job.id}")
         ]
 
     def test_the_chord_returns_its_result(self, names, worker, server):

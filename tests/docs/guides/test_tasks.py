@@ -143,6 +143,21 @@ def test_the_idempotency_key_is_the_same_only_within_a_job(shop):
     assert first == retry != other_job
 
 
+def test_orders_that_one_job_charges_have_different_keys(shop):
+    shop.read("Make a task idempotent")
+
+    @shop.app.task
+    def nightly() -> None:
+        for order in range(3):
+            shop.charge(order)
+
+    nightly.enqueue()
+    shop.work()
+
+    calls = shop.payments.charge.call_args_list
+    assert len({one.kwargs["idempotency_key"] for one in calls}) == 3
+
+
 def test_points_are_added_once(shop):
     shop.read("Make a task idempotent")
     with closing(sqlite3.connect(":memory:")) as connection:

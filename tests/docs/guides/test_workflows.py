@@ -96,7 +96,7 @@ def test_a_retry_gets_the_stored_invoice(flows, read):
 
     work(flows)
 
-    flows.billing.create.assert_called_once_with("ann", job.id)
+    flows.billing.create.assert_called_once_with("ann", f"invoice-ann-{job.id}")
     assert flows.send_mail.mock_calls == [call("ann", "Invoice 7")] * 2
 
 
