@@ -7,14 +7,19 @@ import sys
 from collections.abc import Sequence
 
 from . import runner, servers
+from .erasing import NotEmpty, add_flush_option
 from .servers import ServerDidNotStart
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m conformance", description=__doc__)
     parser.add_argument(
-        "--url", action="append", default=[], help="servers; the first is the reference"
+        "--url",
+        action="append",
+        default=[],
+        help="empty servers; the first is the reference",
     )
+    add_flush_option(parser)
     parser.add_argument("--only", default="", help="cases whose name contains this")
     parser.add_argument("--resp", type=int, choices=(2, 3), action="append")
     parser.add_argument(
@@ -39,13 +44,14 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         explained = runner.run(
             urls=options.url,
+            flush=options.flush,
             self_check=options.self_check,
             only=options.only,
             mode=options.mode,
             through_router=options.router,
             protocols=options.resp or runner.PROTOCOLS,
         )
-    except ServerDidNotStart as error:
+    except (ServerDidNotStart, NotEmpty) as error:
         print(error, file=sys.stderr)
         return 2
     return 0 if explained else 1

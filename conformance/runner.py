@@ -17,6 +17,7 @@ from functools import partial
 
 from . import divergences, routed, script, servers
 from .divergences import Divergence, Kind
+from .erasing import erasing
 from .player import Seen, play
 from .script import Case, Step
 from .servers import Target
@@ -203,6 +204,7 @@ def report_to(report: Report, declared: Sequence[Divergence], print_: Print) -> 
 def run(  # noqa: PLR0913
     *,
     urls: Sequence[str] = (),
+    flush: bool = False,
     self_check: bool = False,
     only: str = "",
     mode: str = servers.LEASE,
@@ -212,6 +214,7 @@ def run(  # noqa: PLR0913
 ) -> bool:
     """Start the servers (or use the URLs), run, print; True if all is explained.
 
+    ``flush`` allows URLs of servers that have data, which is erased.
     ``self_check`` puts a second authority in felixresp's place; ``only`` keeps the
     cases whose name contains it. ``mode`` is that of felixresp's groups.
     ``through_router`` plays them in a database that lies whole on one of two shards.
@@ -226,6 +229,7 @@ def run(  # noqa: PLR0913
         if urls:
             references = [servers.target_of_url(urls[0])]
             subjects = [servers.target_of_url(url) for url in urls[1:]]
+            stack.enter_context(erasing([*references, *subjects], flush=flush))
         else:
             references = _start_references(stack, print_)
             if not references:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from .. import divergences, servers
 from ..divergences import GOLDEN, Divergence, Kind
+from ..erasing import NotEmpty, add_flush_option, erasing
 from ..servers import ServerDidNotStart, Target
 from .record import record
 
@@ -112,7 +113,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m conformance.golden", description=__doc__
     )
-    parser.add_argument("--port", type=int, help="of a running server; else one starts")
+    parser.add_argument("--port", type=int, help="of an empty server; else one starts")
+    add_flush_option(parser)
     parser.add_argument("--resp", type=int, choices=PROTOCOLS, action="append")
     parser.add_argument("--mode", choices=servers.MODES, default=servers.LEASE)
     options = parser.parse_args(argv)
@@ -120,11 +122,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         with ExitStack() as stack:
             if options.port:
                 target = servers.target("server", "127.0.0.1", options.port)
+                stack.enter_context(erasing([target], flush=options.flush))
             else:
                 target = stack.enter_context(servers.felixresp(options.mode))
             protocols = options.resp or PROTOCOLS
             explained = run(target, protocols, options.mode)
-    except ServerDidNotStart as error:
+    except (ServerDidNotStart, NotEmpty) as error:
         print(error, file=sys.stderr)
         return 2
     return 0 if explained else 1

@@ -15,12 +15,15 @@ from __future__ import annotations
 
 import argparse
 import shlex
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from .. import servers
+from ..erasing import NotEmpty, add_flush_option, erasing
 from ..wire import Connection, NoReply, Reply
 
 _COMMANDS = Path(__file__).with_name("commands.txt")
@@ -80,8 +83,21 @@ def _catch_up(port: int) -> None:
         client.call(b"PING")
 
 
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description="Flush a server, and record replies.")
+def main(argv: Sequence[str] | None = None) -> int:
+    parser = argparse.ArgumentParser(description="Record an empty server's replies.")
     parser.add_argument("port", type=int)
     parser.add_argument("protocol", type=int, choices=(2, 3))
-    print(*record(**vars(parser.parse_args())), sep="\n")
+    add_flush_option(parser)
+    options = parser.parse_args(argv)
+    try:
+        target = servers.target("server", _HOST, options.port)
+        with erasing([target], flush=options.flush):
+            print(*record(options.port, options.protocol), sep="\n")
+    except (servers.ServerDidNotStart, NotEmpty) as error:
+        print(error, file=sys.stderr)
+        return 2
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
