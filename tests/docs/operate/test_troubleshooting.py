@@ -7,12 +7,14 @@ import socket
 from contextlib import ExitStack, closing
 
 import pytest
+from redis import Redis, ResponseError
 
 from felixresp.tasks import App
 from tests.docs.support.commands import parse
 from tests.docs.support.pages import Page
 from tests.docs.support.shell import Shell
 from tests.docs.support.terminal import Terminal
+from tests.shards.nodes import Node
 from tests.support.server_process import HOST, DidNotStart, ServerProcess
 from tests.support.waiting import WAIT_S, until
 
@@ -211,3 +213,29 @@ def test_refused_starts(tmp_path):
 
     said = said.replace(str(data), "/var/lib/felixresp").replace(str(tmp_path), "/etc")
     assert_shown("The server does not start", said)
+
+
+@pytest.mark.slow
+def test_an_application_moves_to_a_database_without_slots(tmp_path, monkeypatch):
+    def enqueue(client):
+        transaction = client.pipeline().hset("rq:job:2", "status", "queued")
+        transaction.rpush("rq:queue:default", 2).execute()
+
+    monkeypatch.chdir(tmp_path)
+    with (
+        Node(tmp_path / "data") as node,
+        Redis(HOST, node.port) as old,
+        Redis(HOST, node.port, db=1) as new,
+    ):
+        old.hset("rq:job:1", "status", "queued")
+        old.rpush("rq:queue:default", 1)
+        old.set("unrelated", 1)
+        with pytest.raises(ResponseError, match="same slot"):
+            enqueue(old)
+
+        steps = PAGE.blocks("sh", "A command fails with CROSSSLOT")
+        assert "warning" not in Shell(node.port).run(*steps)
+        enqueue(new)
+
+        assert sorted(new.keys()) == [b"rq:job:1", b"rq:job:2", b"rq:queue:default"]
+        assert new.lrange("rq:queue:default", 0, -1) == [b"1", b"2"]
