@@ -47,7 +47,8 @@ class JobStatus(StrEnum):
             expired, its task stores no results, or the ID is unknown.
         SUCCESSFUL: The task has returned.
         FAILED: The job is a dead letter, or the queue's ``max_age_ms`` has dropped it.
-            A redriven job stays ``FAILED`` until it succeeds.
+            A redriven job stays ``FAILED`` until it succeeds. If it becomes a dead
+            letter again, it has the new error.
         CANCELLED: The job was cancelled.
     """
 

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from felixresp.client.cancelling import Deleted, Failures, Place, end_cancelled
 from felixresp.client.errors import ReplyError
+from felixresp.client.results import replace_failures
 from felixresp.client.round_trips import RoundTrips, fields_of
 from felixresp.client.step_format import Parent, error_record
 from felixresp.client.waking import Report, send_reports
@@ -82,15 +83,21 @@ class Ending:
         if as_text(group) != GROUP:  # The workers of tasks still run these jobs.
             return
         tasks, ttl_s = self._begin(jobs)
-        stores = []
+        results = []
         reports = []
         for job in tasks:
             reason = as_bytes(job.reason).decode(errors="replace")
             own_key = result_key(as_text(key), job.job_id)
-            stores += store(failed_result(own_key, ttl_s, reason))
+            if result := failed_result(own_key, ttl_s, reason):
+                results.append(result)
             if (text := job.fields.get("parent")) and (parent := Parent.read(text)):
                 reports.append(Report(parent, error_record(reason)))
-        for reply in (yield stores):
+        stored = yield [command for one in results for command in store(one)]
+        unstored = [
+            one for one, reply in zip(results, stored, strict=True) if reply is None
+        ]
+        replaced = yield from replace_failures(unstored)
+        for reply in (*stored, *replaced):
             if isinstance(reply, ReplyError):
                 self.fail("result", 1, str(reply))
         for _, of_one_stream in groupby(sorted(reports, key=_STREAM), _STREAM):

@@ -545,3 +545,15 @@ def test_failed_steps_is_an_option_of_the_backend():
     assert app.find_task(add.module_path).failed_steps == "retry"
     with pytest.raises(ImproperlyConfigured, match="FAILED_STEPS is 'yes'"):
         backend("other", {"OPTIONS": {"FAILED_STEPS": "yes"}})
+
+
+def test_a_redriven_job_that_is_cancelled_has_that_as_its_last_error(app, worker):
+    result = flaky.enqueue(3)
+    worker.run_until_empty()
+    app.server.call("XDLQ", "REDRIVE", "default", "workers", "ALL")
+
+    assert flaky.get_job(result.id).cancel(any_state=True)
+
+    result.refresh()
+    classes = [error.exception_class for error in result.errors]
+    assert classes == [KeyError, KeyError, KeyError, JobCancelled]

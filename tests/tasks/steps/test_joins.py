@@ -567,3 +567,54 @@ def test_children_are_cancelled_in_few_transactions(app, shop, worker, queues):
     assert [queues.call("XLEN", one) for one in shop.part.queue.streams] == [0, 0]
     assert len(queues.call("KEYS", "*parts*:result:*")) == 300
     assert re.search("cmdstat_exec:calls=(8|10),", queues.call("INFO", "commandstats"))
+
+
+@pytest.mark.parametrize("return_exceptions", [False, True])
+def test_a_redriven_child_that_fails_again_has_its_new_error(
+    app, shop, worker, queues, return_exceptions
+):
+    causes = ["bank down", "card expired"]
+
+    @app.task(queue="payments", max_attempts=1)
+    def pay() -> None:
+        raise OSError(causes.pop(0))
+
+    @app.task
+    def order() -> str:
+        calls = [pay.prepare(), shop.part.prepare(0)]
+        try:
+            outcomes = current_job().gather(
+                "all", calls, return_exceptions=return_exceptions
+            )
+        except ChildFailed as error:
+            return str(error)
+        return str(outcomes[0])
+
+    shop.slow.add(0)
+    job = order.enqueue()
+    worker.run_until_empty()
+    queues.redrive("payments")
+    worker.run_until_empty()
+    (slow,) = queues.jobs("SUSPENDED", "parts")
+    shop.part.get_result(fields_of(slow["fields"])["id"]).signal("go")
+    worker.run_until_empty()
+
+    assert "OSError: card expired" in job.result(0)
+
+
+def test_a_redriven_job_that_fails_again_has_its_new_error(app, shop, worker, queues):
+    causes = ["bank down", "card expired"]
+
+    @app.task(max_attempts=1)
+    def order() -> None:
+        if causes:
+            raise OSError(causes.pop(0))
+        current_job().call("part", shop.part.prepare(0))
+
+    shop.broken.add(0)
+    job = order.enqueue()
+    for error in ("OSError: bank down", "OSError: card expired", "ChildFailed"):
+        worker.run_until_empty()
+        with pytest.raises(JobFailed, match=f"^{error}"):
+            job.result(0)
+        queues.redrive()

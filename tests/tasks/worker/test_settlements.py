@@ -7,7 +7,14 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from felixresp.job_format import result_key, successful_result
+from felixresp.client.results import replace_failures
+from felixresp.client.round_trips import run_trips
+from felixresp.job_format import (
+    cancelled_record,
+    failed_result,
+    result_key,
+    successful_result,
+)
 from felixresp.tasks import JobFailed
 from felixresp.tasks.execution import Settlement
 from felixresp.tasks.worker.claims import Claims
@@ -143,3 +150,39 @@ def test_a_poll_with_settlements_waits_once_for_a_hung_server(app, monkeypatch):
     asyncio.run(main())
 
     assert len(polls) == 1
+
+
+def test_a_failure_replaces_only_a_failure_and_only_with_the_claim(app, client):
+    keys = [result_key("default", f"1-{number}") for number in range(5)]
+    old, new = (failed_result("", 60, text).record for text in ("old", "new"))
+    success = successful_result("", 60, "1", "").record
+    before = [old, old, old, success, cancelled_record()]
+    client.mset(dict(zip(keys, before, strict=True)))
+
+    async def main():
+        async with holding(app, 5) as (_, claims, jobs):
+            client.xclaim("default", "workers", "other", 0, ["1-2"])
+            for key, job in zip(keys, jobs, strict=True):
+                mode = "ACK" if job.entry_id == "1-1" else "FATAL"  # It has expired.
+                claims.settle(job, Settlement(mode, failed_result(key, 60, "new")))
+            await all_settled(claims)
+
+    asyncio.run(main())
+
+    assert client.mget(keys) == [new, new, *before[2:]]
+    assert client.ttl(keys[0]) > 0
+
+
+def test_a_success_that_comes_just_before_the_newer_failure_stays(app, client):
+    success = successful_result("key", 60, "1", "").record
+    client.set("key", failed_result("key", 60, "old").record)
+
+    def send(commands):
+        replies = app.server.send(commands)
+        if commands[0][0] == "GET":
+            client.set("key", success)
+        return replies
+
+    run_trips(replace_failures([failed_result("key", 60, "new")]), send)
+
+    assert client.get("key") == success

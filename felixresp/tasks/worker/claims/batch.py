@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from felixresp.client.round_trips import Command
-from felixresp.job_format import failed_result
+from felixresp.job_format import Result, failed_result
 from felixresp.tasks.errors import SerializationError
 from felixresp.tasks.execution import Delivery, Settlement
 from felixresp.tasks.execution.settlement import ack_command
@@ -75,6 +75,8 @@ class Answer:
     refused: list[Claim] = field(default_factory=list)  # Their transaction has failed.
     # Entry IDs. After a lost claim, another worker may have given up on a finished job.
     maybe_dead: list[str] = field(default_factory=list)
+    # Of jobs that this batch has ended, and that had a result already.
+    unstored: list[Result] = field(default_factory=list)
 
 
 class Batch:
@@ -139,10 +141,26 @@ class _Part:
     def read(self, replies: list[Any], answer: Answer) -> None:
         """Add the claims to the answer."""
         counts = iter(replies[self._commands_before :])
+        ended = self._acked.copy()
         for claim, delivery in self._nacked.items():
-            answer.nacks.append(SentNack(claim, delivery, has_worked=next(counts) == 1))
+            has_worked = next(counts) == 1
+            answer.nacks.append(SentNack(claim, delivery, has_worked))
+            if has_worked:
+                ended.append(claim)
+        if None in replies:
+            answer.unstored += self._unstored(ended, replies)
         if self._acked:
             answer.acked += self._acked
             count = next(counts)
             if isinstance(count, int) and count < len(self._acked):
                 answer.maybe_dead += self._acked_ids
+
+    def _unstored(self, claims: list[Claim], replies: list[Any]) -> list[Result]:
+        """Return the results of these claims whose SET did not meet its condition."""
+        keys = {
+            command[1]
+            for command, reply in zip(self.commands, replies, strict=False)
+            if command[0] == "SET" and reply is None
+        }
+        results = (claim.settlement.result for claim in claims)
+        return [result for result in results if result and result.key in keys]
