@@ -58,6 +58,30 @@ def warn(reason: object) -> None:
         print(f"felixresp: {_SECRET.sub('***', str(reason))}", file=sys.stderr)
 
 
+class Terminated(KeyboardInterrupt):
+    """SIGTERM has come, after ``raise_on_signals()``."""
+
+
+def raise_on_signals() -> None:
+    """Turn Ctrl-C and SIGTERM into exceptions, for a command that must clean up."""
+
+    def terminate(_number: int, _frame: object) -> NoReturn:
+        raise Terminated
+
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, terminate)
+
+
+def end_by_signal(number: int) -> None:
+    """End by the signal that has stopped the command.
+
+    After any exit status, even 130, a shell's loop would go on with its next command.
+    """
+    with suppress(OSError):  # Ctrl-C ends a pipe's reader too.
+        sys.stdout.flush()
+    signal.raise_signal(number)
+
+
 def guarded(run: Callable[[], int]) -> int:
     """Call ``run`` and return its exit status, or turn its exception into one."""
     if isinstance(sys.stdout, TextIOWrapper):
@@ -67,7 +91,10 @@ def guarded(run: Callable[[], int]) -> int:
             return run()
         finally:
             sys.stdout.flush()
-    except KeyboardInterrupt:
+    except KeyboardInterrupt as stop:
+        if not isinstance(stop, Terminated):
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+            end_by_signal(signal.SIGINT)  # A container's PID 1 survives this.
         return 128 + signal.SIGINT
     except BrokenPipeError:
         _discard_output()

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import signal
 import sys
 from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
 from pathlib import Path
 
 from felixresp.cli.admin.confirmation import add_yes
-from felixresp.cli.failures import Parser, fail
+from felixresp.cli.failures import Parser, fail, raise_on_signals
 from felixresp.cli.output.progress import Report
 from felixresp.storage.base import StoreError
 from felixresp.storage.local.repair.directory import Repair, prepared
@@ -42,8 +41,7 @@ def run(argv: Sequence[str]) -> int:
     require_posix("`felixresp repair`")
     if is_url(args.directory):
         return fail(_NO_URL)
-    for number in (signal.SIGINT, signal.SIGTERM):  # So that the copy is removed.
-        signal.signal(number, signal.default_int_handler)
+    raise_on_signals()  # So that the copy is removed.
     progress = Report()
     try:
         with prepared(Path(args.directory), progress.count) as repair:
