@@ -21,6 +21,7 @@ from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.formatting import counted, number
 from felixresp.tools.display.hints import hint
+from felixresp.tools.display.matches import HOW_STORED
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
@@ -182,6 +183,8 @@ def _letters(
         yield from letter_lines(terminal, queue.key, filter_, letters, now)
     if not listed and not reasons:
         yield "None found."
+        if filter_.text:
+            yield HOW_STORED
     elif listed == count and not reasons:  # No heading has the total.
         yield f"These are the newest {number(count)}; --all lists every match."
     if reasons and reasons[0].pattern_id and not filter_:

@@ -10,7 +10,7 @@ from felixresp.tools.display.escaping import printable, reason_line
 from felixresp.tools.display.formatting import counted, number, timestamp
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
-from felixresp.tools.display.steps import child_of, join_summary, step_kind
+from felixresp.tools.display.steps import child_of, join_summary, step_kind, wait_end
 from felixresp.tools.queries.steps import GROUP, Join, Step, Steps
 
 
@@ -41,6 +41,8 @@ def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
         if more := steps.count - len(rows):
             yield f"and {counted(more, 'earlier step')}"
     for step in steps.latest:
+        if text := wait_end(step, now):
+            yield text
         if step.error is not None:
             yield f"“{printable(step.name)}” failed: {reason_line(step.error)}"
     if steps.join:

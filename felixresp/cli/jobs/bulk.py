@@ -12,7 +12,7 @@ from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.admin.dead_filters import server_time
 from felixresp.cli.admin.dead_tables import reason_lines
 from felixresp.cli.admin.queue_argument import queue_name
-from felixresp.cli.failures import warn
+from felixresp.cli.failures import end_by_signal, warn
 from felixresp.cli.jobs.listing import job_table
 from felixresp.cli.jobs.redriving import OrphanNotes
 from felixresp.cli.output.terminal import Terminal
@@ -104,6 +104,18 @@ def _stopping(action: Action) -> Iterator[None]:
         yield
     finally:
         restore()
+
+
+@contextmanager
+def ending_by_signal(
+    action: Action, signals: Sequence[int] = _STOP_SIGNALS
+) -> Iterator[None]:
+    """End the process after the block, if one of the signals has stopped the action."""
+    try:
+        yield
+    finally:
+        if action.stop_signal in signals:
+            end_by_signal(action.stop_signal)
 
 
 def print_result(action: Action, args: Namespace) -> None:

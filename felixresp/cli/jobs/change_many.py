@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import signal
 import sys
 from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
 from contextlib import suppress
 
 from felixresp.cli.failures import warn
-from felixresp.cli.jobs.bulk import confirm_and_perform, json_result, print_result
-from felixresp.cli.jobs.filters import add_filters, read_filter
+from felixresp.cli.jobs.bulk import (
+    confirm_and_perform,
+    ending_by_signal,
+    json_result,
+    print_result,
+)
+from felixresp.cli.jobs.filters import add_filters, explain_no_match, read_filter
 from felixresp.cli.jobs.redriving import read_restart
 from felixresp.cli.jobs.summary import complete
 from felixresp.cli.output.json_text import json_line
@@ -92,8 +98,14 @@ def change_selection(
     server: Client, queue: QueueGroup, selection: Selection, args: Namespace
 ) -> int:
     action = Action(args.change, selection, read_restart(args, queue.group))
-    if not confirm_and_perform(server, queue, action, args):
-        return 1
+    with ending_by_signal(action, [signal.SIGINT]):
+        if not confirm_and_perform(server, queue, action, args):
+            return 1
+        return _report(action, args)
+
+
+def _report(action: Action, args: Namespace) -> int:
+    selection = action.selection
     if args.json:
         print(json_line(json_result(action)))
     elif not selection.count:
@@ -102,6 +114,8 @@ def change_selection(
         others = [one for one in STATES_OF[args.change] if one not in selection.states]
         if others and not args.state:
             print(f"Other jobs are selected only by --state: {', '.join(others)}.")
+        if not selection.orphans.count:
+            explain_no_match(selection.filter)
     else:
         print_result(action, args)
         for line in bulk.failures(action):

@@ -6,6 +6,7 @@ import os
 from argparse import Namespace, _ActionsContainer
 
 from felixresp.client.errors import FatalError
+from felixresp.tools.display.matches import HOW_STORED
 from felixresp.tools.queries.bulk.filter import Filter
 
 _INSTEAD = {
@@ -60,3 +61,8 @@ def refuse_empty_ids(*ids: str | None) -> None:
     if any(id_ is not None and not id_.strip() for id_ in ids):
         msg = "nothing was changed: a job's ID is empty; is a variable not set?"
         raise FatalError(msg)
+
+
+def explain_no_match(filter_: Filter) -> None:
+    if filter_.text:
+        print(HOW_STORED)

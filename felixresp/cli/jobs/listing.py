@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from felixresp.cli.admin.entry import show_entry
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import add_queue, named_queue, queue_name
-from felixresp.cli.jobs.filters import add_filters, read_filter
+from felixresp.cli.jobs.filters import add_filters, explain_no_match, read_filter
 from felixresp.cli.jobs.lookup import add_job, named_job
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
@@ -97,6 +97,7 @@ def _list(server: Client, args: Namespace) -> int:
             print(more, file=sys.stderr)
     elif not jobs:
         print(f"No jobs of {queue_name(queue)} match.")
+        explain_no_match(filter_)
     else:
         print(*job_table(Terminal(), jobs, queue.now, filter_), sep="\n")
         if has_more:

@@ -6,7 +6,7 @@ from argparse import Namespace
 
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import add_queue, named_queue, queue_name
-from felixresp.cli.jobs.filters import add_filters, read_filter
+from felixresp.cli.jobs.filters import add_filters, explain_no_match, read_filter
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
@@ -63,6 +63,7 @@ def _run(server: Client, args: Namespace) -> int:
         return 0
     print(f"{counted(summary.count, f'{args.state} job')} in {queue_name(queue)}")
     if not (groups := summary.groups[:_SHOWN]):
+        explain_no_match(summary.filter)
         return 0
     columns = [
         Column("Jobs"),

@@ -23,6 +23,7 @@ from felixresp.tools.display import reports
 from felixresp.tools.display.escaping import printable, shell_quoted
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
+from felixresp.tools.display.matches import HOW_STORED
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.reports.cron import CronRow, cron_request, read_cron_page
 
@@ -121,6 +122,8 @@ def _list(server: Client, args: Namespace) -> int:
     else:
         where = f" in {printable(args.queue)}" if args.queue else ""
         print(f"No cron schedules{' match' if args.text else ''}{where}.")
+        if args.text:
+            print(HOW_STORED)
         for line in elsewhere(server, "cron", args.queue):
             print(line)
     return 0

@@ -76,6 +76,9 @@ def _lines(terminal: Terminal, search: JobSearch) -> Iterator[str]:
         yield "The search stopped there: more jobs may have this ID."
     elif not (search.jobs or search.results):
         yield from terminal.paragraph(reports.NOT_FOUND)
+        yield from terminal.paragraph(
+            "This finds only IDs. For an argument, use --text of jobs list."
+        )
     if search.jobs:
         yield ""
         yield from _table(terminal, search)

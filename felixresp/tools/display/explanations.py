@@ -19,8 +19,9 @@ _EARLIEST_MS = 1_262_304_000_000  # 2010: an ID below this is not a timestamp.
 _TICKET_GONE = (
     "Not in the stream",
     (
-        "No entry or scheduled job has this ID. The job was deleted or cancelled, or"
-        " was scheduled and got a new ID when it came due."
+        "No entry or scheduled job has this ID. The job may have succeeded and left"
+        " its queue. Or it was discarded, deleted or cancelled, or was scheduled and"
+        " got a new ID when it came due. To find a task's result, search by its own ID."
     ),
 )
 # The limits that hold back any waiting job of a group.
@@ -95,7 +96,7 @@ def _pending(
     next_attempt = _attempt(story.attempts + 1, attempts_max)
     if story.state == "suspended":
         reason = quoted(story.history[-1].reason) if story.history else ""
-        latest = f"It resumes at {due(story.until, now)}, or when it is woken."
+        latest = f"It next checks at {due(story.until, now)}, or when it is woken."
         return "Suspended", f"The job waits without a worker{reason}. {latest}"
     if story.state == "delayed":
         until = timestamp(story.until, now)
@@ -217,7 +218,14 @@ def oldest_unfinished(
 ) -> str:
     """Describe a group's oldest unfinished job."""
     why = entry_state(entry, None, attempts_max, now, blocked_by)[1]
-    return f"Oldest unfinished job: {printable(entry.id)}. {why}"
+    return f"{oldest_title(blocked_by)}: {printable(entry.id)}. {why}"
+
+
+def oldest_title(blocked_by: Sequence[str]) -> str:
+    """Name the job of oldest_position(). In a stalled group another may be older."""
+    if "acked-ahead" in blocked_by:
+        return "Oldest unfinished job that blocks new ones"
+    return "Oldest unfinished job"
 
 
 def finished_part(position: Position, now: int) -> str:

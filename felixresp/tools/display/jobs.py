@@ -75,7 +75,7 @@ def progress(job: Job, now: int) -> str:
     if job.state == "retrying":
         return f"attempt {job.attempts + 1} at {due(job.until, now)}"
     if job.state == "suspended":
-        return f"at most until {due(job.until, now)}"
+        return f"next check {due(job.until, now)}"
     if job.state in ("running", "cancelling"):
         return f"for {age(now - job.since)} on {printable(job.consumer)}"
     if job.state == "dead" and job.since:
@@ -136,7 +136,7 @@ def _run_effect(job: Job) -> str:
     if job.state == "dead":
         return "The job gets fresh attempts, and is redelivered before new ones."
     if job.state == "suspended":
-        return "The job resumes now, and is suspended again unless its step has ended."
+        return "The job checks its wait now. That ends no sleep or wait early."
     if job.state == "scheduled":
         return "The job joins the waiting jobs now, and does not run again when due."
     return (

@@ -9,6 +9,11 @@ from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.jobs import Fields, Job
 
+# For a search that finds nothing: lists show a call, which is not what is stored.
+HOW_STORED = (
+    'Arguments are searched as the JSON that is stored: order=17 is "order":17, and é'
+    " may be \\u00e9. Case and spaces matter, so try the value alone."
+)
 _BEFORE, _AFTER = 12, 30  # Bytes around the text.
 _NAME_COLUMNS = 30
 _CONTINUATION_BYTES = bytes(range(0x80, 0xC0))  # Of UTF-8.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from felixresp.client.step_format import Parent
 from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import counted, number
+from felixresp.tools.display.formatting import counted, due, number
 from felixresp.tools.queries.details import EntryStory
 from felixresp.tools.queries.steps import Join, Step, Steps
 from felixresp.tools.queries.text_replies import as_bytes
@@ -16,6 +16,14 @@ def step_kind(step: Step) -> str:
     if step.kind == "gather":
         return counted(step.count, "child", "children")
     return _KINDS.get(step.kind, "unknown")
+
+
+def wait_end(step: Step, now: int) -> str:
+    """Say how long a sleep or a wait for a signal lasts; empty if it has ended."""
+    if step.has_ended or not step.until:
+        return ""
+    verb = "sleeps" if step.kind == "sleep" else "waits at most"
+    return f"“{printable(step.name)}” {verb} until {due(step.until, now)}."
 
 
 def child_of(parent: Parent) -> str:

@@ -21,7 +21,7 @@ from felixresp.tools.web.visit import Page
 class Link(NamedTuple):
     label: str
     route: str
-    query: Mapping[str, object]
+    query: Mapping[str, Value | None]
 
 
 class Example(NamedTuple):

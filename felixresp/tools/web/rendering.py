@@ -23,11 +23,12 @@ from felixresp.tools.display import (
 )
 from felixresp.tools.display.hints import hint, redis_hint
 from felixresp.tools.display.lists import element_line
-from felixresp.tools.display.matches import match_of
+from felixresp.tools.display.matches import HOW_STORED, match_of
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.steps import GROUP
 from felixresp.tools.queries.text_replies import as_bytes
 from felixresp.tools.web.links import in_url, link, name_in_url
+from felixresp.tools.web.way_back import back_value
 from felixresp.tools.web.widgets.charts import chart, outcomes, run_times, shares
 from felixresp.tools.web.widgets.field_values import read_value
 
@@ -71,7 +72,7 @@ class Rendering:
             "counted": formatting.counted,
             "hint": hint,
             "redis_hint": redis_hint,
-            "link": lambda route, **values: link(root, route, values),
+            "link": lambda route, /, **values: link(root, route, values),
             "attempt_end": explanations.attempt_end,
             "badge": diagnosis.badge,
             "group_badge": diagnosis.group_badge,
@@ -79,6 +80,8 @@ class Rendering:
             "list_finding": diagnosis.list_finding,
             "limit_notes": scheduling.limit_notes,
             "stream_badge": diagnosis.stream_badge,
+            "how_stored": HOW_STORED,
+            "back_value": back_value,
             "match_of": match_of,
             "shares": shares,
             "outcomes": outcomes,
@@ -95,6 +98,7 @@ class Rendering:
             "lease_commands": lease_advice.lease_commands,
             "child_of": steps.child_of,
             "join_summary": steps.join_summary,
+            "wait_end": steps.wait_end,
             "step_kind": steps.step_kind,
             "task_group": GROUP,
             "task_call": task_call,

@@ -193,3 +193,53 @@ def test_web_tells_its_two_urls_apart(monkeypatch, line, url, public):
     monkeypatch.setattr(serving, "run", lambda *args, **_: started.append(args))
     web.run(line.split())
     assert [(args[0], args[3]) for args in started] == [(url, public)]
+
+
+def test_a_job_that_has_left_its_queue_may_have_succeeded(call, reader, redis, mail):
+    id_ = mail["running"]
+    redis.xack("mail", "workers", id_)
+    redis.xdel("mail", id_)
+
+    assert "succeeded" in call(f"explain mail {id_}")
+    assert "succeeded" in reader.get(f"/entry?key=mail&group=workers&id={id_}").text
+
+
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_the_oldest_job_may_lie_below_the_cursor(call, reader, redis, is_copied):
+    for id_ in ("11-0", "22-0"):
+        redis.xadd("mail", {"to": "ann"}, id=id_)
+    if is_copied:
+        redis.xgroup_create("mail", "g", "11-0")
+        redis.xclaim("mail", "g", "gone", 0, ["11-0"], force=True)
+    else:
+        redis.xgroup_create("mail", "g", "0")
+        redis.execute_command("XPOLL mail g w COUNT 1")
+        redis.execute_command("XNACK mail g FATAL IDS 1 11-0")
+        redis.execute_command("XDLQ REDRIVE mail g ALL")
+    redis.execute_command("XPOLL mail g w")
+
+    text = call("explain mail")
+
+    assert "Oldest unfinished job: 11-0." in text
+    assert ", except " in text
+    assert "Oldest unfinished job: 11-0" in reader.get("/queue?key=mail").text
+    position = json.loads(call("explain mail g --json"))["position"]
+    assert position["waits_for"]["id"] == "11-0"
+
+
+def test_a_search_without_a_match_shows_the_stored_form(call, reader, redis, mail):
+    redis.execute_command("XNACK mail workers FATAL IDS 1", mail["running"])
+
+    for command in (
+        "jobs list",
+        "jobs summary",
+        "jobs cancel",
+        "dead list",
+        "dead discard",
+        "cron list",
+    ):
+        assert '"order":17' in call(f"{command} mail --text order=1")
+    for path in ("/jobs?key=mail&q=", "/dead?key=mail&text=", "/cron?q="):
+        assert '"order":17' in reader.get(f"{path}order").text
+    assert '"order":17' not in call("jobs list mail --text send")
+    assert call("jobs list mail --text order=1 --json") == ""

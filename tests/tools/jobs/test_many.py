@@ -360,7 +360,8 @@ def test_a_long_action_shows_its_progress_and_can_be_stopped(
 def test_a_signal_ends_an_action_after_its_batch(
     call, redis, monkeypatch, request, signum
 ):
-    before = signal.signal(signum, lambda *_: None)  # A background job ignores some.
+    passed_on = []
+    before = signal.signal(signum, lambda number, _: passed_on.append(number))
     request.addfinalizer(lambda: signal.signal(signum, before))
     end = ending.end_cancelled
 
@@ -374,6 +375,7 @@ def test_a_signal_ends_an_action_after_its_batch(
 
     assert "3 of 12 jobs cancelled.\n9 were not changed: the action was stopped" in text
     assert len(redis.keys("*:result:*")) == 3
+    assert passed_on == ([signum] if signum == signal.SIGINT else [])
 
 
 @pytest.mark.slow

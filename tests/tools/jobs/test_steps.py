@@ -166,3 +166,26 @@ def test_damaged_steps_do_not_hide_the_job(call, reader, redis, family, field, v
     for text in (call(f"explain albums {family[0]}"), page_of(reader, family[0]).text):
         assert "steps cannot be read" in text
         assert JOB_ID in text
+
+
+@pytest.mark.parametrize("kind", ["sleep", "wait_for"])
+def test_a_wait_shows_its_end_beside_the_next_check(call, reader, redis, family, kind):
+    began = {"kind": kind, "at": 3000, "until": 4_102_444_800_000.5}
+    redis.hset(KEY, "began:<b>go", json.dumps(began))
+
+    for text in (call(f"jobs show albums {JOB_ID}"), page_of(reader, family[0]).text):
+        assert re.search("“<b>go” [a-z ]+ until 2100-01-01 00:00:00", text)
+    assert "next check" in call("jobs list albums")
+    redis.hset(KEY, "step:<b>go", "")
+    assert "2100-01-01" not in call(f"jobs show albums {JOB_ID}")
+
+
+def test_dead_lettering_replaces_an_earlier_failure(reader, redis, mail):
+    key = "{mail}:result:own-retrying"
+    redis.set(key, '{"status":"FAILED","error":"before the redrive"}')
+    sign_in_as(reader, redis, "ops")
+
+    question = reader.get(f"/job?do=dead-letter&key=mail&id={mail['retrying']}")
+    reader.send(question.forms["job"])
+
+    assert json.loads(redis.get(key))["error"].startswith("OSError: down")

@@ -226,3 +226,16 @@ def test_the_queues_begin_on_the_first_screen(
 
 def brightness(colour: str) -> int:
     return sum(int(part) for part in colour.removeprefix("rgb(").strip(")").split(","))
+
+
+def test_ticking_a_row_selects_only_ticked_rows(
+    browser: Chrome, address: str, redis: Redis
+) -> None:
+    for _ in range(3):
+        redis.xadd("mail", {"task": "send"})
+    browser.get(f"{address}/jobs?key=mail&state=waiting&task=send")
+
+    browser.find_element(By.CSS_SELECTOR, "td.pick input").click()
+    browser.find_element(By.CSS_SELECTOR, "button[value=cancel]").click()
+
+    until(browser, "Cancel 1 waiting job?")

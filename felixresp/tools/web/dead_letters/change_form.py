@@ -24,7 +24,9 @@ from felixresp.tools.web.dead_letters.filter_form import (
 )
 from felixresp.tools.web.dead_letters.search import letter_group
 from felixresp.tools.web.links import Value
-from felixresp.tools.web.visit import Message, Visit
+from felixresp.tools.web.question import Link
+from felixresp.tools.web.visit import Flash, Message, Redirect, Visit
+from felixresp.tools.web.way_back import back_value, way_back
 
 _SEARCH_S = 60  # The search for children reads the entries, perhaps from disk.
 _UNCHANGED = "Nothing was changed"
@@ -43,7 +45,7 @@ class ChangeForm:
     count: int
     include_orphans: bool
     from_start: bool
-    back: Mapping[str, Value | None]  # The query of the page that shows the result.
+    back: Link  # The list that shows the result.
 
     @classmethod
     async def read(cls, visit: Visit, now: int, until_ms: int) -> ChangeForm | Message:
@@ -80,7 +82,7 @@ class ChangeForm:
             count=visit.number("count"),
             include_orphans=bool(visit.text("orphans")),
             from_start=from_start,
-            back=names | link_values(visit) if ids else names,
+            back=way_back(visit, "dead", names | link_values(visit)),
         )
 
     @property
@@ -102,7 +104,11 @@ class ChangeForm:
             **form_values(self.filter),
             "orphans": 1 if self.include_orphans else None,
             "restart": 1 if self.from_start else None,
+            "back": back_value(self.back.route, self.back.query),
         }
+
+    def redirect(self, note: Flash) -> Redirect:
+        return Redirect(self.back.route, self.back.query, note)
 
     async def select(self, server: Backend) -> Action:
         """Select the dead letters. A search of the entries is too slow to repeat, so it

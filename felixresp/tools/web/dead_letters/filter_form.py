@@ -59,6 +59,8 @@ def link_values(visit: Visit) -> dict[str, Any]:
         "cause": _choice(visit, "cause", CAUSES),
         "age": _choice(visit, "age", AGES),
         "text": visit.text("text"),
+        "since": visit.number("since") or None,
+        "until": visit.number("until") or None,
     }
 
 
@@ -75,8 +77,8 @@ def read_filter(visit: Visit, now: int) -> Filter:
         reason_is=values["exactly"],
         reason_contains=values["contains"].encode() or None,
         cause=values["cause"] or None,
-        since_ms=now - _SINCE[age] if age in _SINCE else visit.number("since") or None,
-        until_ms=now - _UNTIL[age] if age in _UNTIL else visit.number("until") or None,
+        since_ms=now - _SINCE[age] if age in _SINCE else values["since"],
+        until_ms=now - _UNTIL[age] if age in _UNTIL else values["until"],
     )
 
 

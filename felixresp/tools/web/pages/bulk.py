@@ -21,6 +21,7 @@ from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web import bulk_change
 from felixresp.tools.web.access.sessions import ACTIONS_MAX
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
+from felixresp.tools.web.links import Value
 from felixresp.tools.web.pages.jobs import (
     QueueView,
     filter_values,
@@ -42,7 +43,7 @@ _GONE = Message(
 
 class _Plan:
     def __init__(
-        self, queue: QueueView, action: Action, back: Mapping[str, object]
+        self, queue: QueueView, action: Action, back: Mapping[str, Value | None]
     ) -> None:
         self.queue, self.action, self.back = queue, action, back
         self.is_confirmed = self.is_ticked = False

@@ -21,7 +21,6 @@ from felixresp.tools.queries.queues.orphans import Orphans
 from felixresp.tools.web import bulk_change
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.dead_letters.change_form import ChangeForm
-from felixresp.tools.web.dead_letters.filter_form import link_values
 from felixresp.tools.web.question import Link, Question, group_row
 from felixresp.tools.web.refusals import read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
@@ -44,14 +43,14 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         note = Flash(
             "Nothing was selected.", "Select some dead letters, or all that match."
         )
-        return Redirect("dead", {**form.back, **link_values(visit)}, note)
+        return form.redirect(note)
     group = await server.run(describe_group(form.keys, form.queue.group))
     if form.do not in group.allowed:
         return read_only(visit, "@manage")
     action = await form.select(server)
     selection, count = action.selection, action.selection.count
     if not (count or selection.orphans.count):
-        return Redirect("dead", form.back, _NO_MATCH)
+        return form.redirect(_NO_MATCH)
     how = " from the start" if form.from_start else ""
     title = f"{bulk.question(action.change, selection)}{how}?"
     with_orphans = Link("Include the orphans…", "ask", {**form.values(), "orphans": 1})
@@ -59,7 +58,7 @@ async def question(visit: Visit) -> Page | Redirect | Message:
     return Question(
         key=form.queue.key,
         group=form.queue.group,
-        back=Link("Dead letters", "dead", form.back),
+        back=form.back,
         title=title if count else "Only orphans match",
         rows=[
             *_rows(form, action, group, now),
@@ -134,7 +133,7 @@ async def change(visit: Visit) -> Redirect | Message:
     try:
         action = await form.select(session.server)
     except (ReplyError, Unreachable) as error:
-        return Redirect("dead", form.back, refusal(_UNCHANGED, session.user, error))
+        return form.redirect(refusal(_UNCHANGED, session.user, error))
     selection = action.selection
     if not form.ids:
         if selection.count > form.count:
@@ -143,4 +142,4 @@ async def change(visit: Visit) -> Redirect | Message:
             return Redirect("ask", form.values(), Flash(_UNCHANGED, text))
         selection.count = min(visit.number("limit") or form.count, form.count)
     await bulk_change.perform(session.server, action, _TIMEOUT_S)
-    return Redirect("dead", form.back, bulk_change.result(action, session.user))
+    return form.redirect(bulk_change.result(action, session.user))

@@ -17,6 +17,7 @@ from felixresp.tools.queries.overview import exactly, read_overview
 from felixresp.tools.queries.steps import read_steps
 from felixresp.tools.web.pages.jobs import named_job, view_queue
 from felixresp.tools.web.visit import Message, Page, Redirect, Visit
+from felixresp.tools.web.way_back import given_back, way_back
 from felixresp.tools.web.widgets.field_values import Value, read_value
 
 _FIELDS_MAX, _NAME_BYTES = 200, 1024
@@ -50,9 +51,12 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
     label, why = entry_state(
         story, letter, attempts_max, now, group.blocked_by, has_tickets=has_tickets
     )
+    queue = queue_of(target[0])
     context = {
         "key": target[0],
-        "queue": queue_of(target[0]),
+        "queue": queue,
+        "back": given_back(visit),
+        "origin": way_back(visit, "dead", {"key": queue, "group": target[1]}),
         "name": target[1],
         "id": id_,
         "story": story,

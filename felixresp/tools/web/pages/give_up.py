@@ -18,9 +18,10 @@ from felixresp.tools.queries.finding import jobs_at
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import NotAllowed
 from felixresp.tools.web.pages.job_change import apply, job_rows
-from felixresp.tools.web.question import Link, Question
+from felixresp.tools.web.question import Question
 from felixresp.tools.web.refusals import read_only
 from felixresp.tools.web.visit import Message, Page, Redirect, Visit
+from felixresp.tools.web.way_back import given_back, way_back
 
 
 async def question(visit: Visit) -> Page | Message:
@@ -33,11 +34,17 @@ async def question(visit: Visit) -> Page | Message:
     return Question(
         key=key,
         group=group,
-        back=Link("Jobs", "jobs", {"key": key, "group": group, "state": job.state}),
+        back=way_back(visit, "jobs", {"key": key, "group": group, "state": job.state}),
         title="Dead-letter this job?",
         rows=job_rows("give-up", job, now),
         route="do",
-        hidden=[("do", "give-up"), ("key", job.key), ("group", group), ("id", job.id)],
+        hidden=[
+            ("do", "give-up"),
+            ("key", job.key),
+            ("group", group),
+            ("id", job.id),
+            ("back", given_back(visit)),
+        ],
         button="Dead-letter the job",
         is_destructive=True,
     ).page(now)
@@ -54,7 +61,8 @@ async def change(visit: Visit) -> Redirect:
         where = f"group {repr(group)[1:]} of stream {repr(job.key)[1:]}"
         what = f"dead-lettered job {printable(job.id)}"
         log_line(f"user {user!r} {what} in {where}", "info")
-    return Redirect("entry", {"key": job.key, "group": group, "id": job.id}, note)
+    query = {"key": job.key, "group": group, "id": job.id, "back": given_back(visit)}
+    return Redirect("entry", query, note)
 
 
 async def _read_job(visit: Visit) -> tuple[Job, str]:

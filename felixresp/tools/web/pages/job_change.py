@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 
 from felixresp.client.errors import ReplyError
@@ -25,6 +24,7 @@ from felixresp.tools.web.pages.jobs import QueueView, named_job, view_queue
 from felixresp.tools.web.question import Link, Question
 from felixresp.tools.web.refusals import NO_REPLY, read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
+from felixresp.tools.web.way_back import given_back, way_back
 
 _UNCHANGED = "Nothing was changed."
 # As XGROUP DESCRIBE names them.
@@ -39,18 +39,17 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
     if _PERMISSIONS.get(do, do) not in queue.allowed:
         return read_only(visit, "@manage")
     now = " now" if do == "run" else ""
-    route, query = _back(visit, queue, job.state)
     names: dict[str, Value | None] = {
         "key": queue.key,
         "group": queue.name,
         "id": job.id,
-        "back": visit.text("back"),
+        "back": given_back(visit),
     }
     kill = Link("Cancel and kill…", "job", {"do": "kill", **names})
     return Question(
         key=queue_of(queue.key),
         group=queue.name,
-        back=Link(route.capitalize(), route, query),
+        back=_back(visit, queue, job.state),
         title=f"{CHANGES[do].verb} this job{now}?",
         rows=job_rows(do, job, queue.now),
         route="job",
@@ -68,7 +67,8 @@ async def change_job(visit: Visit) -> Redirect | Message:
         return job
     as_confirmed = replace(job, state=visit.text("was") or job.state)
     note = await apply(visit, JobChange(do, as_confirmed, queue.group))
-    return Redirect(*_back(visit, queue, job.state), note)
+    back = _back(visit, queue, job.state)
+    return Redirect(back.route, back.query, note)
 
 
 def job_rows(do: str, job: Job, now: int) -> list[tuple[str, str]]:
@@ -123,13 +123,17 @@ async def _changeable(visit: Visit, queue: QueueView) -> Job | Redirect | Messag
     text = "The job has come due, is finished or was cancelled."
     if job is not None:
         text = f"The job is {job.state}. {CHANGES[do].refusal}"
-    return Redirect(*_back(visit, queue), Flash(_UNCHANGED, text))
+    back = _back(visit, queue)
+    return Redirect(back.route, back.query, Flash(_UNCHANGED, text))
 
 
-def _back(
-    visit: Visit, queue: QueueView, state: str = ""
-) -> tuple[str, Mapping[str, object]]:
-    """A job's link names its partition, but the way back leads to the whole queue."""
-    if visit.text("back") == "workers" or state == "cancelling":
-        return "workers", {}
-    return "jobs", {**queue.values, "key": queue_of(queue.key), "state": state}
+def _back(visit: Visit, queue: QueueView, state: str = "") -> Link:
+    """A job's link names its partition, but the default way back is the whole queue."""
+    if state == "cancelling":
+        return way_back(visit, "workers", {})
+    query: dict[str, Value | None] = {
+        **queue.values,
+        "key": queue_of(queue.key),
+        "state": state,
+    }
+    return way_back(visit, "jobs", query)
