@@ -1,7 +1,7 @@
 """What a program may count on, a line each.
 
-A release saves its own, which the tests then require of every later one:
-``python -m tests.released.interface > tests/released/VERSION/interface.txt``.
+A release saves its own, which the tests then require of every later one.
+``python -m tests.released.interface`` prints today's.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The application whose jobs are in `unfinished.tgz`; they name it `shop`.
 
 It runs in the unpacked archive, and each task writes what it did to the file `notes`.
+While the archive is recorded, tasks fail or hang, so that their jobs stay unfinished.
 """
 
 from __future__ import annotations
@@ -8,16 +9,19 @@ from __future__ import annotations
 import asyncio
 import os
 import sqlite3
+import time
 from datetime import timedelta
 from pathlib import Path
 from uuid import UUID
 
-from felixresp.tasks import App, ChildFailed, current_job
+from felixresp.tasks import App, ChildFailed, Retry, current_job
 
 YEAR = timedelta(days=360)
+CODE_AGE_MAX_S = 30
+RECORDING = "SHOP_RECORDING" in os.environ
 
 app = App(os.environ["SHOP_URL"], outbox=lambda: sqlite3.connect("shop.db"))
-app.configure_queue("codes", max_age_ms=30_000)
+app.configure_queue("codes", max_age_ms=CODE_AGE_MAX_S * 1000)
 
 
 def note(line: str) -> None:
@@ -64,8 +68,9 @@ class Declined(Exception):
 
 
 def charge(who: str) -> None:
-    """Each call in the archive has raised Declined(402)."""
     note(f"{who} charges")
+    if RECORDING:
+        raise Declined(402)
 
 
 @app.task
@@ -84,11 +89,17 @@ def saga() -> None:
 async def parallel() -> None:
     """Suspended after a stored failure, which has cancelled the other step."""
     job = current_job()
+    slow_began = asyncio.Event()
 
     async def slow() -> None:
+        if RECORDING:
+            slow_began.set()
+            await asyncio.sleep(YEAR.total_seconds())
         note("parallel ships")
 
     async def failing() -> None:
+        if RECORDING:
+            await slow_began.wait()
         charge("parallel")
 
     try:
@@ -117,10 +128,18 @@ def parent() -> None:
         note("parent gives up")
 
 
-@app.task
-def double(n: int, added_by_a_deploy: int = 0) -> int:
-    note(f"double {n}")
-    return added_by_a_deploy
+if RECORDING:
+
+    @app.task
+    def double(n: int) -> int:
+        note(f"double {n}")
+        return 2 * n
+else:
+
+    @app.task
+    def double(n: int, added_by_a_deploy: int = 0) -> int:
+        note(f"double {n}")
+        return added_by_a_deploy
 
 
 @app.task
@@ -128,7 +147,7 @@ def joined() -> None:
     """Past a join, a step without an annotation, and a first wait for its signal."""
     job = current_job()
     doubles = job.gather("doubles", [double.prepare(n) for n in (1, 2)])
-    value = job.step("value", lambda: None)
+    value = job.step("value", lambda: (UUID(int=7), {b"x"}) if RECORDING else None)
     try:
         job.wait_for("first", bool, timeout=0, signal="go")
     except TimeoutError:
@@ -140,6 +159,8 @@ def joined() -> None:
 def hang(n: int) -> None:
     """The first job was cancelled while it ran, and still holds the second's key."""
     note(f"hang {n}")
+    if RECORDING:
+        time.sleep(YEAR.total_seconds())
 
 
 @app.task(queue="codes")
@@ -177,8 +198,11 @@ def again() -> None:
 
 @app.task
 def detour() -> None:
-    """Suspended on its second path: the first ran the step "look", and raised Retry."""
+    """Suspended on its second path."""
     job = current_job()
+    if RECORDING and job.attempt == 1:
+        job.step("look", note, "detour looks")
+        raise Retry(0)
     job.step("fetch", note, "detour fetches")
     job.wait_for("go", bool, timeout=YEAR)
     note("detour ends")
@@ -192,4 +216,6 @@ def advised() -> None:
         job.step("charge", charge, "advised")
     except Declined:
         job.step("release", note, "advised releases")
+        if RECORDING:
+            raise
         note("advised ends")

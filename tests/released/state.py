@@ -13,9 +13,10 @@ from typing import Any
 from tests.support.replies import as_dict
 from tests.support.wire import Refused, Wire
 
-_SCRIPT = b"return redis.call('LLEN', KEYS[1])"
+SCRIPT = b"return redis.call('LLEN', KEYS[1])"
 _LENGTHS = {"hash": "HLEN", "list": "LLEN", "set": "SCARD", "zset": "ZCARD"}
 _POLL_OF_LANES = "XREADGROUP GROUP lanes erin COUNT 9 STREAMS keyed >"
+FULL_RULES = "block", "keep", "discard-old"  # Of dead-letters-full.
 _PARTS = "saved", "journaled"  # In a checkpoint, and only in the journal.
 # How the lines of `deliveries` begin.
 DELIVERIES = _POLL_OF_LANES, "saved-", "journaled-", "rated "
@@ -61,7 +62,7 @@ def deliveries(wire: Wire) -> Iterator[str]:
 
 
 def _dead_letters(wire: Wire, part: str) -> Iterator[str]:
-    for key in (f"{part}-{rule}" for rule in ("block", "keep", "discard-old")):
+    for key in (f"{part}-{rule}" for rule in FULL_RULES):
         _, rule = wire.call("XGROUP", "CONFIG", "GET", key, "g", "dead-letters-full")
         count = wire.call("XDLQ", "LEN", key, "g")
         yield f"{key} = {rule}, {count} dead letters, delivers {_poll(wire, key)}"
@@ -123,7 +124,7 @@ def _collections(wire: Wire, release: Path) -> Iterator[str]:
 
 
 def _scripts_and_schedules(wire: Wire) -> Iterator[str]:
-    yield from ask(wire, f"EVALSHA {sha1(_SCRIPT).hexdigest()} 1 list-small")
+    yield from ask(wire, f"EVALSHA {sha1(SCRIPT).hexdigest()} 1 list-small")
     yield from ask(wire, "FCALL length 1 list-small")
     for key in ("later-jobs", "mail"):
         yield from ask(wire, f"XCFGGET {key}")

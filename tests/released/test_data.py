@@ -4,6 +4,7 @@ Each release has a folder, which never changes. `clean` was stopped with SIGTERM
 `killed` with SIGKILL; a dump is the DUMP payload of the key that it is named after.
 `NAME.expected.gz` has the lines of `state.py` for the store NAME. An `interrupted`
 store has none: it is a restore of `running-rates.backup` that died before its end.
+`python -m tests.released.record VERSION` writes a folder.
 """
 
 from __future__ import annotations
@@ -42,6 +43,12 @@ def unpack(archive: Path, directory: Path) -> None:
 
 
 def install(store: Path, directory: Path, request: pytest.FixtureRequest):
+    """As `load`, into the test's database if the store needs one."""
+    url = request.getfixturevalue("database") if "postgresql" in store.name else ""
+    return load(store, directory, url)
+
+
+def load(store: Path, directory: Path, url: str):
     """Put the data in place; returns the flags of a server that opens it."""
     if store.name.endswith(".tar.gz"):
         unpack(store, directory)
@@ -50,30 +57,35 @@ def install(store: Path, directory: Path, request: pytest.FixtureRequest):
         fork_server.run("restore", str(store), str(directory)).check_returncode()
         return ()
     require("psql")
-    url = request.getfixturevalue("database")
     psql = find("psql"), "-Xq", "-v", "ON_ERROR_STOP=1", url
     subprocess.run(psql, input=gzip.decompress(store.read_bytes()), check=True)
     return store_flags(url)
 
 
+def expected_file(store: Path) -> Path:
+    return store.with_name(f"{store.name.split('.')[0]}.expected.gz")
+
+
 def expected_lines(store: Path) -> list[str]:
-    packed = store.with_name(f"{store.name.split('.')[0]}.expected.gz").read_bytes()
-    return gzip.decompress(packed).decode().splitlines()
+    return gzip.decompress(expected_file(store).read_bytes()).decode().splitlines()
 
 
 @pytest.mark.parametrize("name", STORES)
 def test_a_store_opens_whole_twice_and_its_groups_go_on(name, tmp_path, request):
     store = HERE / name
+    check_that_it_opens_whole(store, tmp_path, install(store, tmp_path, request))
+
+
+def check_that_it_opens_whole(store: Path, directory: Path, flags) -> None:
     expected = expected_lines(store)
-    flags = install(store, tmp_path, request)
 
     for last in (False, True):  # The second start reads what this release wrote.
-        with start(store, tmp_path, flags) as server, Wire(server.port) as wire:
+        with start(store, directory, flags) as server, Wire(server.port) as wire:
             found = set(state(wire, store.parent))
             missing = {line for line in expected if line not in found}
             if last:
                 missing -= set(deliveries(wire))
-                if "rates" not in name:
+                if "rates" not in store.name:
                     check_that_groups_deliver(wire)
             else:  # A poll would change what the second start finds.
                 missing = {each for each in missing if not each.startswith(DELIVERIES)}

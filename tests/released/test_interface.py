@@ -12,8 +12,12 @@ import pytest
 import felixresp
 from felixresp.commands.table import COMMANDS
 from tests.released.interface import interface
+from tests.released.versions import numbers
 
-RELEASED = sorted(Path(__file__).parent.glob("*/interface.txt"))
+RELEASED = sorted(
+    Path(__file__).parent.glob("*/interface.txt"),
+    key=lambda path: numbers(path.parent.name),
+)
 SETUP = Path(__file__).parents[2] / "setup.cfg"
 
 

@@ -16,12 +16,13 @@ import pytest
 
 from tests.celery.running import ALONE
 from tests.cli.calls import Calls
+from tests.released.versions import numbers
 from tests.support.server_process import ServerProcess, environment
 from tests.support.waiting import until
 
 HERE = Path(__file__).parent
 ARCHIVES = sorted(HERE.glob("*/unfinished.tgz"))
-# The notes that each release added. An archive has the jobs of those before it too.
+# The notes that a release added, if any. An archive has the earlier jobs too.
 BEGUN = {
     "0.4.0": ["approval began", "total began"],
     "0.5.0": [
@@ -53,8 +54,7 @@ STATUSES = {
 
 
 def up_to(release: str, notes: dict[str, list[str]]) -> list[str]:
-    releases = list(notes)
-    included = releases[: releases.index(release) + 1]
+    included = [each for each in notes if numbers(each) <= numbers(release)]
     return [note for each in included for note in notes[each]]
 
 
