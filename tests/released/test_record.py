@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.released.record.__main__ import parse
+from tests.released.record.public import is_public
 from tests.released.record.stores import WRITERS
 from tests.released.test_data import (
     HERE,
@@ -107,6 +108,21 @@ def test_it_refuses(words, reason, version, tmp_path, capsys):
             )
 
     assert reason.format(version=version) in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("public", "internal"),
+    [
+        ("python tasks.App.close", "python tasks.App.find_task"),
+        ("python tasks.Message.headers", "python tasks.JobStatus.upper"),
+        ("python tasks.Backoff factor", "python tasks.Job app"),
+        ("python tasks.App.__init__ url", "python tasks.Job.__init__"),
+        ("flag --port", "python tasks.App.close self at 0"),
+    ],
+)
+def test_a_release_promises_no_internal_python_names(public, internal):
+    assert is_public(public)
+    assert not is_public(internal)
 
 
 def test_every_kind_of_released_store_has_a_writer():

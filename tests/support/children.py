@@ -1,5 +1,7 @@
 """The children of a process."""
 
+import os
+import signal
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,3 +15,12 @@ def children(parent: int) -> list[int]:
             if int(fields[1]) == parent:
                 found.append(int(folder.name))
     return found
+
+
+def kill_with_descendants(pid: int) -> None:
+    """Sends SIGKILL, also to those in other process groups."""
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGSTOP)  # So that it restarts none.
+        for child in children(pid):
+            kill_with_descendants(child)
+        os.kill(pid, signal.SIGKILL)

@@ -16,15 +16,18 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.released.record.folder import FILES
+from tests.released.record.public import drop_internal_names
 from tests.released.record.stores import needs_postgresql
 from tests.released.test_data import HERE
 from tests.released.test_upgrade import wrapper_for
 from tests.released.versions import version_of
+from tests.support.children import kill_with_descendants
 from tests.support.needs import missing
 from tests.support.postgresql import Postgres
 from tests.support.repository import ROOT
 
 _SIGNALS = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
+_SETTINGS = "FELIX", "CELERY", "DJANGO"  # A developer's must not get into the data.
 _TIMEOUT_S = 1800
 
 
@@ -82,6 +85,8 @@ def main() -> None:
         written = tree / options.version
         module = sys.executable, "-m", f"{__package__}.folder"
         _run([*wrapper, *module, str(written), url, *options.files], tree)
+        if "interface.txt" in options.files:
+            drop_internal_names(written / "interface.txt")
         # The folder appears whole, also if it is on another file system.
         near = stack.enter_context(TemporaryDirectory(dir=options.folder.parent))
         shutil.copytree(written, Path(near, written.name)).rename(options.folder)
@@ -90,8 +95,7 @@ def main() -> None:
 
 def _run(command: Sequence[str], scratch: Path) -> None:
     """Exits unless it succeeds. Ends all that it started."""
-    # A developer's settings must not get into the data.
-    env = {k: v for k, v in os.environ.items() if not k.startswith(("FELIX", "CELERY"))}
+    env = {k: v for k, v in os.environ.items() if not k.startswith(_SETTINGS)}
     env["TMPDIR"] = str(scratch)
     give_up_at = time.monotonic() + _TIMEOUT_S
     with subprocess.Popen(
@@ -109,7 +113,9 @@ def _run(command: Sequence[str], scratch: Path) -> None:
                 if time.monotonic() > give_up_at:
                     sys.exit(f"Not done after {_TIMEOUT_S} s. Nothing was recorded.")
         finally:
-            with suppress(ProcessLookupError):
+            if process.poll() is None:
+                kill_with_descendants(process.pid)
+            with suppress(ProcessLookupError):  # After a crash they are orphans.
                 os.killpg(process.pid, signal.SIGKILL)
     if process.returncode:
         sys.exit("Failed. Nothing was recorded.")

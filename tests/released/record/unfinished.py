@@ -6,7 +6,6 @@ import json
 import os
 import runpy
 import shutil
-import signal
 import sqlite3
 import subprocess
 import time
@@ -21,7 +20,7 @@ from felixresp.tasks import outbox_sql
 from tests.cli.calls import Calls
 from tests.released.record.directories import SMALL_JOURNAL, new_directory, pack
 from tests.released.test_unfinished import BEGUN, HERE, SUSPENDED, up_to
-from tests.support.children import children
+from tests.support.children import kill_with_descendants
 from tests.support.fork_server import FELIXRESP
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import until
@@ -99,7 +98,4 @@ def _worker(directory: Path) -> Iterator[None]:
             error.add_note(f"The worker's log:\n{log.read_text()}")
             raise
         finally:
-            worker.send_signal(signal.SIGSTOP)  # So that it restarts no child.
-            for child in children(worker.pid):
-                os.kill(child, signal.SIGKILL)
-            worker.kill()
+            kill_with_descendants(worker.pid)
