@@ -7,7 +7,7 @@ either new or pending in the copy, and is never lost.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from felixresp.cli.copy.stream_info import GroupFacts
@@ -114,7 +114,7 @@ class GroupCopy:
             end = last if is_last else rows[-1][0]
             if not restored:
                 self._acknowledge_stale(
-                    key, name, (start, end), {row[0] for row in rows}
+                    key, name, (start, end), {row[0]: row[3] for row in rows}
                 )
             self._claim(key, name, rows, restored=restored)
             idle_ms = max([idle_ms, *(row[2] for row in rows)])
@@ -140,20 +140,29 @@ class GroupCopy:
         key: bytes,
         name: bytes,
         limits: tuple[bytes, bytes],
-        pending: Collection[bytes],
+        deliveries: Mapping[bytes, int],
     ) -> None:
         """Acknowledge entries that are pending only in the target: the source has
-        acknowledged them since the last run."""
+        acknowledged them since the last run. Release those that it has redelivered."""
         start, end = limits
         while True:
             rows = self._target.ask("XPENDING", key, name, start, end, _PAGE)
-            stale = [row[0] for row in rows if row[0] not in pending]
+            stale = [row[0] for row in rows if row[0] not in deliveries]
+            redelivered = [row[0] for row in rows if deliveries.get(row[0], 0) > row[3]]
+            self._release(key, name, stale + redelivered)
             if stale:
                 self._target.ask("XACK", key, name, *stale)
                 self._report.count("entries acknowledged", len(stale))
             if len(rows) < _PAGE or rows[-1][0] == end:
                 return
             start = b"(" + rows[-1][0]
+
+    def _release(self, key: bytes, name: bytes, ids: Sequence[bytes]) -> None:
+        """End claims that an earlier run made, if the user may. Otherwise felixresp
+        would measure the time since that run as the time of a job."""
+        if ids and self._target.is_felixresp:
+            options: Request = ["IDS", len(ids), *ids, "RETRYCOUNT", 0]
+            self._target.ask_all([("XNACK", key, name, "SILENT", *options)])
 
     def _claim(
         self, key: bytes, name: bytes, rows: Sequence[_Row], *, restored: bool
@@ -188,6 +197,7 @@ class GroupCopy:
         """Mark entries as awaiting redelivery. XNACK does not update an entry that is
         already nacked in the target, so acknowledge them there first."""
         delays = self._delays(key, name, ids)
+        self._release(key, name, ids)
         requests: list[Request] = [("XACK", key, name, *ids)]
         for id_ in ids:
             options = "RETRYCOUNT", deliveries, *delays.get(id_, ()), "FORCE"

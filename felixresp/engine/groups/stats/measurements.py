@@ -36,7 +36,6 @@ class Measurements:
     def note_acks(self, group: Group, ids: list[EntryID]) -> None:
         """Call while the entries are still pending."""
         self.note_pending(group)
-        self.acks += len(ids)
         for id_ in ids:
             handout = group.pending[id_]
             if handout.member is not None:
@@ -45,6 +44,9 @@ class Measurements:
             tally = group.tallies.get(id_) if group.tallies else None
             deliveries = 1 if tally is None else tally.deliveries
             self.most_deliveries = max(self.most_deliveries, deliveries)
+            # felixresp copy takes back the claim and its deliveries before its ack.
+            if deliveries or handout.member is not None:
+                self.acks += 1
 
 
 class OldClaims(NamedTuple):
