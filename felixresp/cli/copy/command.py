@@ -22,9 +22,12 @@ from felixresp.cli.copy.collection_pages import (
     read_collections,
 )
 from felixresp.cli.copy.notes import CHANGED, Note, Notes
+from felixresp.cli.copy.paging import key_pages
 from felixresp.cli.copy.script_copy import copy_libraries, copy_scripts
+from felixresp.cli.copy.source_writes import SourceWrites
 from felixresp.cli.copy.stream_copy import StreamCopy
 from felixresp.cli.copy.stream_info import StreamFacts, is_untouched, read_facts
+from felixresp.cli.copy.target_only import report_target_only
 from felixresp.cli.copy.unchanged import unchanged
 from felixresp.cli.copy.value_copy import ValueCopy, read_fingerprints
 from felixresp.cli.failures import Parser, fail
@@ -45,9 +48,9 @@ _EPILOG = (
     " can be given in {} and {}; otherwise you are prompted. Exits with status 1 if"
     " any key was skipped."
 ).format(*_PASSWORDS)
-_SCAN_COUNT = 1000  # Small enough that a SCAN call does not stall other clients.
 _DUMP_MAX_BYTES = 64 * 2**20  # A larger DUMP would stall the source.
 _INTERRUPTED = 130
+_DROPPED = "ignored, as only the last --match counts: run once for each pattern"
 
 
 def run(argv: Sequence[str]) -> int:
@@ -72,7 +75,7 @@ def parser() -> argparse.ArgumentParser:
     result.add_argument("target", help="URL of the server to copy to")
     result.add_argument(
         "--match",
-        default="*",
+        action="append",
         metavar="PATTERN",
         help="copy only keys that match this glob pattern, e.g. 'jobs*' (default: all"
         " keys, and also functions and scripts)",
@@ -132,10 +135,17 @@ def _check(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> None
 def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
     _check(source, target, args)
     path = args.notes or _notes_path(source.name, target.name)
+    *dropped, pattern = (
+        text.encode("utf-8", "surrogateescape") for text in args.match or ["*"]
+    )
     notes = Notes(path, source.name, target.name)
     try:
         copy = _Copy(source, target, notes, replace=args.replace)
-        copy.run(args.match.encode("utf-8", "surrogateescape"))
+        writes = SourceWrites(source, target)
+        copy.run(pattern, writes)
+        report_target_only(source, target, notes, copy.report, pattern)
+        others = source.other_databases()
+        writes_warning = writes.warning(is_whole_server=pattern == b"*" and not others)
     except FatalError as error:
         msg = f"{error}; run the same command to resume"
         raise FatalError(msg) from None
@@ -145,13 +155,18 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
     finally:
         notes.close()
     report = copy.report
+    for other in dropped:
+        if other != pattern:
+            report.warn(b"--match " + other, _DROPPED)
     print(f"{report.line() or 'no keys'}; notes for the next run are in {path}")
-    if others := source.other_databases():
+    if others:
         print(f"other databases of {source.name}, not copied: {', '.join(others)}")
     for line in report.omitted():
         print(f"partly copied {line}")
     for line in report.warnings():
         print(f"warning: {line}")
+    if writes_warning:
+        print(f"warning: {writes_warning}")
     for line in report.left():
         print(f"skipped {line}", file=sys.stderr)
     return 0 if report.is_whole else 1
@@ -180,17 +195,15 @@ class _Copy:
         self._between_redis = not (source.is_felixresp or target.is_felixresp)
         self._paged_types = () if self._between_redis else COLLECTIONS
 
-    def run(self, pattern: bytes) -> None:
+    def run(self, pattern: bytes, writes: SourceWrites) -> None:
         if pattern == b"*":
             ends = self._source, self._target
             copy_libraries(*ends, self._notes, self.report, replace=self._replace)
             copy_scripts(*ends, self.report)
-        cursor = b""
-        while cursor != b"0":
-            request = "SCAN", cursor or 0, "MATCH", pattern, "COUNT", _SCAN_COUNT
-            cursor, keys = self._source.ask(*request)
-            if changed := self._changed(list(dict.fromkeys(keys))):
+        for page in key_pages(self._source, pattern):
+            if changed := self._changed(page):
                 self._copy_keys(changed)
+            writes.poll()
         for unseen in self._notes.unseen():
             keys = [key for key in unseen if matches(pattern, key)]
             types = self._types(self._source, keys)

@@ -93,6 +93,14 @@ class Notes:
             found |= {key: Note(*sides) for key, *sides in rows}
         return found
 
+    def not_noted(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Return those keys that have no note."""
+        missing = set(keys)
+        for batch, placeholders in _batches(keys):
+            query = f"SELECT key FROM copied WHERE key IN ({placeholders})"
+            missing -= {key for (key,) in self._db.execute(query, batch)}
+        return missing
+
     def write(self, notes: Mapping[bytes, Note]) -> None:
         """Commit the notes, so that they survive if this process is killed."""
         rows = [

@@ -12,12 +12,22 @@ PAGE_MAX = 1000
 PAGE_FIRST = 8  # Start small: the size of the items is not yet known.
 PAGE_BYTES = 4 * 2**20
 _BATCH_BYTES = 8 * 2**20
+_SCAN_COUNT = 1000
 
 
 def next_count(count: int, size_bytes: int) -> int:
     """Return how many items to ask for, after a page of this count and size."""
     fitting = count * PAGE_BYTES // max(size_bytes, 1)
     return max(min(fitting, count * 8, PAGE_MAX), 1)
+
+
+def key_pages(endpoint: Endpoint, pattern: bytes) -> Iterator[Sequence[bytes]]:
+    """Yield the keys that match. A key may be in two pages. Raises ReplyError."""
+    cursor = b""
+    while cursor != b"0":
+        request = "SCAN", cursor or 0, "MATCH", pattern, "COUNT", _SCAN_COUNT
+        cursor, keys = endpoint.ask(*request)
+        yield list(dict.fromkeys(keys))
 
 
 def entry_pages(

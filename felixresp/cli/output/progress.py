@@ -10,7 +10,7 @@ from felixresp.client.errors import ReplyError
 from felixresp.clock import seconds
 from felixresp.commands.error_texts import escaped
 
-_SHOWN_MAX = 20  # Keys listed for each reason.
+SHOWN_MAX = 20  # Keys listed for each reason.
 _LINE_S, _TERMINAL_S = 10.0, 0.2  # Progress intervals for a log and a terminal.
 
 
@@ -41,7 +41,7 @@ class Report:
         """Record that a key was skipped."""
         self._skipped_counts[why] += 1
         names = self._skipped.setdefault(why, [])
-        if len(names) < _SHOWN_MAX:
+        if len(names) < SHOWN_MAX:
             names.append(key)
 
     def leave_refused(
@@ -92,13 +92,13 @@ class Report:
 
 def _add_name(by_text: dict[str, list[bytes]], text: str, name: bytes) -> None:
     names = by_text.setdefault(text, [])
-    if len(names) <= _SHOWN_MAX:
+    if len(names) <= SHOWN_MAX:
         names.append(name)
 
 
 def _lines(by_text: dict[str, list[bytes]]) -> Iterator[str]:
     for text, names in by_text.items():
-        listed = ", ".join(escaped(name).decode() for name in names[:_SHOWN_MAX])
-        if len(names) > _SHOWN_MAX:
+        listed = ", ".join(escaped(name).decode() for name in names[:SHOWN_MAX])
+        if len(names) > SHOWN_MAX:
             listed += " and more"
         yield f"{listed}: {text}"

@@ -1,0 +1,266 @@
+"""What ``felixresp copy`` says beside its counts, and what it leaves to the advice."""
+
+from __future__ import annotations
+
+import re
+from contextlib import closing
+
+import pytest
+
+from felixresp.cli.copy import command
+from felixresp.tools.queries.connection import Client, packed
+from tests.cli.copy.servers import (
+    FELIXRESP,
+    NEW,
+    REDIS,
+    Copier,
+    Raw,
+    describe,
+    hand_out,
+    launch,
+    routes,
+)
+from tests.support.replies import as_dict
+from tests.support.server_process import HOST, free_port
+from tests.support.waiting import until
+
+SOURCES = routes((FELIXRESP, FELIXRESP), (REDIS, FELIXRESP), (NEW, FELIXRESP))
+HOUR_MS = 3_600_000
+
+
+@pytest.fixture
+def during(monkeypatch):
+    """Sets what happens in each run, after its keys are copied."""
+    return lambda act: monkeypatch.setattr(
+        command, "report_target_only", lambda *_: act()
+    )
+
+
+def warnings(copy, *flags):
+    copy(*flags)
+    assert copy.status == 0
+    return re.findall("^warning: (.*)", copy.output, re.MULTILINE)
+
+
+def restrict(copy, side, server, rules):
+    Raw(server)("ACL", "SETUSER", "mover", "reset", "on", ">pw", *rules.split())
+    copy.urls[side] += "?username=mover&password=pw"
+
+
+@SOURCES
+@pytest.mark.parametrize("save", [[], [["SAVE"]]], ids=["unsaved", "saved"])
+def test_writes_to_the_source_are_reported(kinds, save, pair, during, tmp_path):
+    source, target = pair(*kinds)
+    ask, copy = Raw(source), Copier(tmp_path, source, target)
+    hand_out(ask, "jobs", "1-0")
+    copy()
+    Raw(target)("XGROUP", "CONFIG", "SET", "jobs", "workers", "mode", "redis")
+    for write in (
+        ("XADD", "jobs", "*", "a", 1),
+        ("XACK", "jobs", "workers", "1-0"),
+        ("XGROUP", "SETID", "jobs", "workers", "$"),
+        ("EVAL", "redis.call('INCR', KEYS[1])", 1, "count"),
+    ):
+        during(lambda write=write: ask.pipeline([write, *save]))
+        [line] = warnings(copy)
+        assert line.startswith(f"{source.url} took writes during this run:")
+
+    assert "to these keys or to others" in warnings(copy, "--match", "jobs")[0]
+    take = "XREADGROUP", "GROUP", "workers", "bob", "STREAMS", "jobs", ">"
+    ask("XADD", "jobs", "*", "a", 1)
+    during(lambda: ask.pipeline([take, *save]))
+    assert "took writes" in warnings(copy)[0]
+
+
+@SOURCES
+def test_reads_snapshots_and_expiry_are_no_writes(kinds, pair, during, tmp_path):
+    def rest():
+        until(lambda: not ask("EXISTS", "brief"))
+        ask.pipeline([("PUBLISH", "a", 1), ("EVAL", "return 1", 0), ("SAVE",)])
+
+    source, target = pair(*kinds)
+    ask = Raw(source)
+    hand_out(ask, "jobs", "1-0", "2-0", "3-0")
+    if kinds[0] == FELIXRESP:
+        ask("XNACK", "jobs", "workers", "FATAL", "IDS", 1, "1-0")
+        ask("XNACK", "jobs", "workers", "FAIL", "IDS", 1, "2-0")
+    ask.pipeline([("HSET", "hash", "a", 1), ("SET", "brief", 1, "PX", 100)])
+    during(rest)
+
+    assert "took writes" not in "".join(warnings(Copier(tmp_path, source, target)))
+
+
+@SOURCES
+def test_clients_of_a_paused_source_write_nothing(kinds, pair, during, tmp_path):
+    def wait():
+        producer.send(packed(("RPUSH", "list", 1)))
+        assert ask("CLIENT", "UNBLOCK", worker_id) == 1  # As its timeout would.
+
+    source, target = pair(*kinds)
+    ask = Raw(source)
+    with closing(Client(source.url)) as worker, closing(Client(source.url)) as producer:
+        worker_id = worker.ask("CLIENT", "ID")
+        worker.send(packed(("BRPOP", "list", 0)))
+        until(lambda: b"blocked_clients:1" in ask("INFO", "clients"))
+        ask("CLIENT", "PAUSE", HOUR_MS, "WRITE")
+        during(wait)
+        try:
+            assert warnings(Copier(tmp_path, source, target)) == []
+        finally:
+            ask("CLIENT", "UNPAUSE")
+        producer.receive(1)
+
+
+@SOURCES
+@pytest.mark.parametrize(
+    "case",
+    [
+        ("-info", "PING", "INFO commandstats"),
+        ("-command", "SAVE", "COMMAND INFO"),
+        ("", "CONFIG RESETSTAT", "were reset"),
+    ],
+)
+def test_it_says_when_it_cannot_tell(kinds, case, pair, during, tmp_path):
+    rule, event, reason = case
+    source, target = pair(*kinds)
+    copy = Copier(tmp_path, source, target)
+    restrict(copy, 0, source, f"~* +@all {rule}")
+    during(lambda: Raw(source)(event))
+
+    [line] = warnings(copy)
+
+    assert line.startswith("cannot tell")
+    assert reason in line
+
+
+def test_its_own_writes_are_not_taken_for_a_producer(pair, tmp_path):
+    server, _ = pair(FELIXRESP, FELIXRESP)
+    Raw(server)("SET", "a", 1)
+    copy = Copier(tmp_path, server, server)
+    copy.urls[1] += "/1"
+
+    assert warnings(copy)[0].startswith("cannot tell")
+
+
+@pytest.mark.slow
+def test_a_replica_without_its_primary_does_not_pass_for_quiet(pair, tmp_path):
+    _, target = pair(FELIXRESP, FELIXRESP)
+    with launch(REDIS, tmp_path, "--replicaof", HOST, str(free_port())) as replica:
+        assert "lost its primary" in warnings(Copier(tmp_path, replica, target))[0]
+
+
+@routes((FELIXRESP, FELIXRESP), (FELIXRESP, REDIS), (REDIS, FELIXRESP))
+def test_keys_only_in_the_target_are_named_and_kept(kinds, pair, tmp_path):
+    source, target = pair(*kinds)
+    copy = Copier(tmp_path, source, target)
+    Raw(source)("MSET", "q:both", 1, "q:new", 1, "q:deleted", 1)
+    Raw(target)("MSET", "q:both", 1, "q:old\n", 1, "theirs", 1, "q:elsewhere", 1)
+    Raw(target)("MOVE", "q:elsewhere", 1)
+
+    [line] = warnings(copy, "--match", "q:*")
+    assert line.startswith("q:old\\n: only in the target")
+    Raw(source)("DEL", "q:deleted")
+    [line] = warnings(copy, "--replace")
+    assert line.startswith("q:old\\n, theirs: only in the target")
+    assert Raw(target)("EXISTS", "q:old\n", "theirs") == 2
+
+
+def test_many_long_keys_only_in_the_target_make_a_short_line(pair, tmp_path):
+    source, target = pair(FELIXRESP, FELIXRESP)
+    Raw(target).pipeline(("SET", f"{n}{'x' * 5000}", 1) for n in range(50))
+
+    [line] = warnings(Copier(tmp_path, source, target))
+
+    assert " and more: only in the target" in line
+    assert len(line) < 5000
+
+
+@pytest.mark.parametrize(
+    ("side", "rules", "said"),
+    [(0, "~jobs +@all", "old: in the target"), (1, "~* +@all -scan", "cannot look")],
+)
+def test_a_refused_search_of_the_target_is_reported(side, rules, said, pair, tmp_path):
+    ends = pair(FELIXRESP, FELIXRESP)
+    Raw(ends[1])("SET", "old", 1)
+    copy = Copier(tmp_path, *ends)
+    restrict(copy, side, ends[side], rules)
+
+    assert said in warnings(copy)[0]
+
+
+def test_a_dropped_pattern_is_named(pair, tmp_path):
+    source, target = pair(FELIXRESP, FELIXRESP)
+    Raw(source)("MSET", "a", 1, "b", 1, "c", 1)
+
+    [line] = warnings(
+        Copier(tmp_path, source, target), *(f"--match={p}" for p in "acbc")
+    )
+
+    assert line.startswith("--match a, --match b: ignored")
+    assert Raw(target)("KEYS", "*") == [b"c"]
+
+
+def copy_in_mode_redis(source, target, directory):
+    copy = Copier(directory, source, target)
+    copy()
+    Raw(target)("XGROUP", "CONFIG", "SET", "jobs", "workers", "mode", "redis")
+    return copy
+
+
+@pytest.mark.parametrize(
+    ("kind", "end"),
+    [
+        (REDIS, "XACK jobs workers 1-0"),
+        pytest.param(NEW, "XNACK jobs workers FAIL IDS 1 1-0", marks=pytest.mark.slow),
+    ],
+)
+def test_its_acks_are_not_measured(kind, end, pair, tmp_path):
+    source, target = pair(kind, FELIXRESP)
+    hand_out(Raw(source), "jobs", "1-0")
+    Raw(source)("XCLAIM", "jobs", "workers", "alice", 0, "1-0", "IDLE", HOUR_MS)
+    copy = copy_in_mode_redis(source, target, tmp_path)
+    copy()
+    Raw(source)(end)
+
+    assert warnings(copy) == []
+
+    measured = measured_in(target)
+    assert (measured[b"acks"], measured[b"longest-ack"]) == (0, 0)
+
+
+def test_a_job_that_was_redelivered_is_measured_from_then(pair, tmp_path):
+    source, target = pair(REDIS, FELIXRESP)
+    hand_out(Raw(source), "jobs", "1-0")
+    copy = copy_in_mode_redis(source, target, tmp_path)
+    began_ms = claim_in(target)[b"since"]
+    Raw(source)("XCLAIM", "jobs", "workers", "alice", 0, "1-0")
+    until(lambda: Raw(target)("XPENDING", "jobs", "workers", "IDLE", 50, "-", "+", 1))
+
+    copy()
+
+    assert claim_in(target)[b"since"] > began_ms
+    assert claim_in(target)[b"attempts"] == 2
+    assert describe(target) == describe(source)
+
+
+def claim_in(server):
+    [claim] = Raw(server)("XGROUP", "CLAIMS", "jobs", "workers", "alice")
+    return as_dict(claim)
+
+
+def measured_in(server):
+    described = as_dict(Raw(server)("XGROUP", "DESCRIBE", "jobs", "workers"))
+    return as_dict(described[b"measured"])
+
+
+def test_a_change_of_mode_resets_the_attempts_from_redis(pair, tmp_path):
+    source, target = pair(REDIS, FELIXRESP)
+    hand_out(Raw(source), "jobs", "1-0")
+    Raw(source)("XCLAIM", "jobs", "workers", "alice", 0, "1-0", "RETRYCOUNT", 9)
+    Copier(tmp_path, source, target)()
+    assert claim_in(target)[b"attempts"] == 9
+
+    copy_in_mode_redis(source, target, tmp_path)()
+    Raw(target)("XGROUP", "CONFIG", "SET", "jobs", "workers", "mode", "lease")
+
+    assert claim_in(target)[b"attempts"] == 1
