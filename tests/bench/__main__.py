@@ -23,6 +23,7 @@ from tests.bench.loads.catalog import LOADS
 from tests.bench.operations import (
     backup,
     backup_pause,
+    copy_pause,
     finding,
     full_gc,
     gaps,
@@ -56,7 +57,7 @@ Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
 Run: TypeAlias = Callable[[argparse.Namespace], Iterator[str]]
 
 _PEERS = REFERENCE_REDIS  # and Valkey
-_WITHOUT_VALKEY = "growth", "loads"
+_WITHOUT_VALKEY = "copy", "growth", "loads"
 _VENVS = Path(os.environ.get("VENVS", ".tox/frameworks"))
 _NEEDS = {
     **dict.fromkeys(("scaling", "crowd", "recovery", "backup"), ("gcc",)),
@@ -65,7 +66,7 @@ _NEEDS = {
     **dict.fromkeys(
         ("goals", "drain", "memory", "types", "pipelines"), ("gcc", _PEERS)
     ),
-    **dict.fromkeys(("wake", "large", "gaps", "growth"), (_PEERS,)),
+    **dict.fromkeys(("wake", "large", "gaps", "growth", "copy"), (_PEERS,)),
     "loads": ("gcc", "initdb", _PEERS),
     "frameworks": ("npm", _PEERS),
     **dict.fromkeys(("tasks", "celery"), (_PEERS,)),
@@ -238,6 +239,8 @@ def _add_operations(runs: Subparsers) -> None:
     paused = runs.add_parser("backup-pause", help="a backup's pause of two shards")
     paused.add_argument("--keys", type=int, nargs="+", default=[10_000, 500_000])
     paused.add_argument("--store", help="the URL of an empty PostgreSQL database")
+    copied = runs.add_parser("copy", help="the pause of a move from Redis")
+    copied.add_argument("--scale", type=float, default=1.0, help="less than 1: smaller")
     apart = runs.add_parser("shared", help="data in PostgreSQL, beside the own journal")
     apart.add_argument("--rounds", type=int, default=5)
     spread = runs.add_parser("shards", help="what shards and the router cost and gain")
@@ -294,6 +297,7 @@ _RUNS: Mapping[str, Run] = {
     "finding": lambda o: finding.measure(o.streams, o.jobs),
     "backup": lambda o: backup.measure(o.entries, o.rounds),
     "backup-pause": lambda o: backup_pause.measure(o.keys, 3, o.store),
+    "copy": lambda o: copy_pause.measure(o.scale),
     "gc": lambda o: full_gc.measure(o.shapes),
     "soak": lambda o: soak.measure(o.minutes),
     "recovery": lambda o: recovery.measure([n * MiB for n in o.mib]),

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from tests.bench.collections import rates, sizes
-from tests.bench.operations import backup, backup_pause, growth, recovery
+from tests.bench.operations import backup, backup_pause, copy_pause, growth, recovery
 from tests.bench.soak import run as soak
 from tests.bench.streams import (
     crowd,
@@ -31,6 +31,7 @@ RUNS: dict[str, Callable[[], Iterator[str]]] = {
     "scaling": lambda: scaling.measure(["100 streams", "readers"], 1, 0.002),
     "backup": lambda: backup.measure(2000, 1),
     "backup-pause": lambda: backup_pause.measure([1000], 1, None),
+    "copy": lambda: copy_pause.measure(0.0005),
     "coroutines": lambda: coroutines.measure(1, 80),
     "crowd": lambda: crowd.measure(3, 2, 1),
     "crowd of redis": lambda: crowd.measure(3, 2, 1, redis=True),
@@ -57,6 +58,7 @@ RUNS: dict[str, Callable[[], Iterator[str]]] = {
 @pytest.mark.parametrize("name", RUNS)
 def test_it_runs_to_its_end(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup, "_LOAD", replace(backup._LOAD, messages=200))
+    monkeypatch.setattr(copy_pause, "_ROWS", copy_pause._ROWS[-1:])
     monkeypatch.setattr(growth, "_SECOND_S", 0.01)
     monkeypatch.setattr(growth, "_ROUNDS", 1)
 
