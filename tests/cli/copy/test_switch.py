@@ -16,12 +16,17 @@ from types import SimpleNamespace
 import pytest
 from redis import Redis
 from redis.backoff import ConstantBackoff
+from redis.exceptions import NoPermissionError
 from redis.retry import Retry
+from redis.sentinel import Sentinel
 
+from tests.cli.copy.servers import REDIS, Raw, launch
 from tests.docs.support.pages import Page
 from tests.support import fork_server
 from tests.support.needs import needs
+from tests.support.replies import as_dict
 from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.waiting import WAIT_S, until
 from tests.worker.running import fields
 
 PAGE = Page("guides/from-redis.md")
@@ -30,6 +35,7 @@ FIRST, SWITCH, BACK = (
     for heading in ("Copy while Redis runs", "Switch", "Move back")
 )
 WORKERS, PRODUCERS = 3, 2
+DOWN_AFTER_MS = 500
 ENOUGH = 50  # So many jobs are to be done before and after each switch.
 
 pytestmark = needs("redis-server", "redis-cli", "flock")
@@ -105,15 +111,17 @@ class Operator:
     """Types what the page says, with ports and directories of this test."""
 
     def __init__(self, directory: Path, old: int, new: int, stack: ExitStack) -> None:
+        self.printed = ""  # By the last command.
         self._directory = directory
-        self._ports = {"6379": str(old), "6380": str(new)}
+        self.ports = {"6379": str(old), "6380": str(new)}
         self._stack = stack
         self._started: dict[str, ServerProcess] = {}
 
     def run(self, block: str) -> None:
         data = self._directory / "felixresp"
         for line in block.splitlines():
-            words = re.sub("6379|6380", lambda found: self._ports[found[0]], line)
+            words = re.sub(r"2?63\d\d", lambda found: self.ports[found[0]], line)
+            words = words.replace("@redis.example", f":secret@{HOST}")
             command = shlex.split(words.replace("/var/lib/felixresp", str(data)))
             if command[:2] == ["felixresp", "--port"]:
                 data.mkdir(exist_ok=True)
@@ -128,6 +136,7 @@ class Operator:
                         command, capture_output=True, text=True, check=False
                     )
             assert done.returncode == 0, (line, done.stdout, done.stderr)
+            self.printed = done.stdout
             if command[3:] == ["SHUTDOWN"] and command[2] in self._started:
                 self._started[command[2]].process.wait()
 
@@ -222,3 +231,87 @@ def test_work_moves_back_to_redis(tmp_path: Path) -> None:
             workload.wait_for_more()
             operator.run(BACK)
         check(workload)
+
+
+def start_sentinel(directory: Path, primary: int) -> ServerProcess:
+    settings = directory / "sentinel.conf"
+    settings.write_text(f"sentinel monitor mymaster {HOST} {primary} 1\n")
+    return launch(REDIS, directory, str(settings), "--sentinel")
+
+
+@pytest.mark.slow
+def test_sentinel_promotes_no_replica_during_the_switch(tmp_path):
+    def primary():
+        return as_dict(Raw(sentinel)("SENTINEL", "MASTER", "mymaster"))
+
+    def configure(*settings):
+        Raw(sentinel)("SENTINEL", "SET", "mymaster", *settings)
+
+    hold, last_copy, replace, abandon = PAGE.blocks("sh", "Switch with Sentinel")
+    (tmp_path / "replica").mkdir()
+    with ExitStack() as stack:
+        start = stack.enter_context
+        old = start(launch(REDIS, tmp_path, "--repl-diskless-sync-delay", "0"))
+        follow = "--replicaof", HOST, str(old.port)
+        replica = start(launch(REDIS, tmp_path / "replica", *follow))
+        until(lambda: b"state=online" in Raw(old)("INFO", "replication"))
+        sentinel = start(start_sentinel(tmp_path, old.port))
+        finder = Sentinel([(HOST, sentinel.port)], socket_timeout=WAIT_S)
+        stack.callback(finder.sentinels[0].close)
+        until(lambda: finder.discover_slaves("mymaster"))
+        operator = Operator(tmp_path, old.port, free_port(), stack)
+        operator.ports |= {"6381": str(replica.port), "26379": str(sentinel.port)}
+
+        with under_load(old.port) as workload, ExitStack() as on_failure:
+            on_failure.callback(Raw(old), "CLIENT", "UNPAUSE")  # Or the workers hang.
+            operator.run(FIRST + hold + last_copy + abandon)
+            workload.wait_for_more()
+            assert primary()[b"down-after-milliseconds"] == b"30000"
+
+            # A quorum that it cannot reach, so that a busy machine causes no failover.
+            configure("quorum", 2, "down-after-milliseconds", DOWN_AFTER_MS)
+            operator.run(hold)
+            until(lambda: primary()[b"flags"] == b"master")
+            configure("quorum", 1)
+            operator.run(last_copy)
+            assert "warning" not in operator.printed
+            until(lambda: int(primary()[b"last-ping-sent"]) > 2 * DOWN_AFTER_MS)
+            assert primary()[b"flags"] == b"master"
+            assert Raw(replica)("ROLE")[0] == b"slave"
+            on_failure.pop_all()
+            operator.run(replace)
+
+        check(workload)
+        finder.sentinels[0].close()  # It is connected to the Sentinel that has gone.
+        with Redis(*finder.discover_master("mymaster")) as client:
+            assert "felixresp_version" in client.info()
+
+
+@pytest.mark.slow
+def test_work_moves_from_a_redis_that_forbids_the_pause(tmp_path):
+    first, last = PAGE.blocks("sh", "Switch from a managed Redis")
+    reference = Page("reference/operations/copy.md")
+    [rules] = reference.blocks("text", "Passwords and permissions")
+    with ExitStack() as stack:
+        old = stack.enter_context(launch(REDIS, tmp_path))
+        Raw(old)("ACL", "SETUSER", "mover", "on", ">secret", *rules.split())
+        Raw(old)("ACL", "SETUSER", "default", "-@admin")
+        with Redis(HOST, old.port, username="mover", password="secret") as mover:
+            for command in "CLIENT PAUSE 1 WRITE", "CONFIG GET port", "SET a 1":
+                with pytest.raises(NoPermissionError):
+                    mover.execute_command(command)
+        port = free_port()
+        operator = Operator(tmp_path, old.port, port, stack)
+
+        with under_load(old.port) as workload:
+            operator.run(first)
+        waiting = Raw(old)("XADD", "jobs", "*", "job", "last")
+        operator.run(last)
+
+        assert len(operator.printed.splitlines()) == 1  # No warning.
+        with Redis(HOST, port, protocol=2) as client:
+            assert client.xpending("jobs", "workers")["pending"] == 0
+            [(_, left)] = client.xreadgroup("workers", "w", {"jobs": ">"})
+        assert workload.failures == []
+        runs = workload.runs + Counter(id_ for id_, _ in left)
+        assert runs == Counter([*workload.accepted, waiting])
