@@ -191,9 +191,7 @@ def test_ctrl_c_ends_a_tool_that_waits(call: str) -> None:
             os.kill(run.pid, signal.SIGINT)
             said = run.communicate(timeout=60)[1]
 
-    assert run.returncode != 0
-    if not call.startswith("copy"):
-        assert run.returncode == -signal.SIGINT  # Or a shell's loop would go on.
+    assert run.returncode == -signal.SIGINT  # Or a shell's loop would go on.
     assert len(said.splitlines()) <= 1
 
 

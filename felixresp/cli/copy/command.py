@@ -49,7 +49,6 @@ _EPILOG = (
     " any key was skipped."
 ).format(*_PASSWORDS)
 _DUMP_MAX_BYTES = 64 * 2**20  # A larger DUMP would stall the source.
-_INTERRUPTED = 130
 _DROPPED = "ignored, as only the last --match counts: run once for each pattern"
 
 
@@ -66,7 +65,7 @@ def run(argv: Sequence[str]) -> int:
         return fail(error)
     except KeyboardInterrupt:
         print("felixresp: interrupted; run the same command to resume", file=sys.stderr)
-        return _INTERRUPTED
+        raise
 
 
 def parser() -> argparse.ArgumentParser:
