@@ -570,7 +570,7 @@ def test_children_are_cancelled_in_few_transactions(app, shop, worker, queues):
 
 
 @pytest.mark.parametrize("return_exceptions", [False, True])
-def test_a_redriven_child_that_fails_again_has_its_new_error(
+def test_a_waiting_parent_keeps_the_first_error_of_a_redriven_child(
     app, shop, worker, queues, return_exceptions
 ):
     causes = ["bank down", "card expired"]
@@ -599,7 +599,8 @@ def test_a_redriven_child_that_fails_again_has_its_new_error(
     shop.part.get_result(fields_of(slow["fields"])["id"]).signal("go")
     worker.run_until_empty()
 
-    assert "OSError: card expired" in job.result(0)
+    assert causes == []
+    assert "OSError: bank down" in job.result(0)
 
 
 def test_a_redriven_job_that_fails_again_has_its_new_error(app, shop, worker, queues):
