@@ -144,6 +144,8 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
         copy.run(pattern, writes)
         report_target_only(source, target, notes, copy.report, pattern)
         others = source.other_databases()
+        if source.shares_server_with(target):
+            others = [name for name in others if name != f"db{target.url.database}"]
         writes_warning = writes.warning(is_whole_server=pattern == b"*" and not others)
     except FatalError as error:
         msg = f"{error}; run the same command to resume"

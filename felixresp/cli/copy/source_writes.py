@@ -35,7 +35,7 @@ class SourceWrites:
         self._unknown_because = ""
         self._next_s = seconds() + _INTERVAL_S
         self._last = self._read()
-        if self._last and target.identity and self._last.run_id == target.identity[0]:
+        if source.shares_server_with(target):
             self._unknown_because = "the copy itself writes to that server"
             self._last = None
 

@@ -234,7 +234,8 @@ def test_an_application_moves_to_a_database_without_slots(tmp_path, monkeypatch)
             enqueue(old)
 
         steps = PAGE.blocks("sh", "A command fails with CROSSSLOT")
-        assert "cannot tell" in Shell(node.port).run(*steps)
+        _, warning = Shell(node.port).run(*steps).splitlines()
+        assert "cannot tell" in warning
         enqueue(new)
 
         assert sorted(new.keys()) == [b"rq:job:1", b"rq:job:2", b"rq:queue:default"]
