@@ -16,6 +16,7 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.job_state import EVERYWHERE
 from felixresp.job_format import queue_of
 from felixresp.tools.display.bulk import is_too_old
 from felixresp.tools.display.escaping import printable, reason_line, value_lines
@@ -27,7 +28,7 @@ from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.bulk.listing import QueueScan
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.details import Letter
-from felixresp.tools.queries.jobs import EVERYWHERE, STATES, Job
+from felixresp.tools.queries.jobs import STATES, Job
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.steps import read_steps
 

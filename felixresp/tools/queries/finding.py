@@ -9,19 +9,18 @@ from dataclasses import replace
 
 from felixresp.client.cancelling import UNFINISHED
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.job_state import search_queue
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
 from felixresp.job_format import queue_of
-from felixresp.tools.queries.bulk.filter import Filter
-from felixresp.tools.queries.bulk.listing import QueueScan
-from felixresp.tools.queries.jobs import EVERYWHERE, Job
+from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.queues import ask_each, ask_each_if_possible
+from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 ENTRY_ID = re.compile(rb"[0-9]{1,19}-[0-9]{1,19}")
 _ANY_ENTRY_ID = re.compile(rb"([0-9]{1,20})(?:-([0-9]{1,20}))?")
 _GENERATED_ID = re.compile(rb"[0-9]{13}-[0-9]{1,19}")
 _CRON_RUN = re.compile(rb".+(?P<entry_id>[0-9]{13}-[0-9]{1,19})", re.DOTALL)
-_CANDIDATES = 100
 
 
 class AmbiguousID(FatalError):
@@ -100,23 +99,12 @@ def _letters_without_entry(
 def _search(
     keys: Sequence[bytes], group: bytes, own_id: bytes, prefer: Collection[str]
 ) -> RoundTrips[Job | None]:
-    filter_ = Filter(own_id, is_for_fields=True)
-    scan = QueueScan(keys, group, EVERYWHERE, filter_, _CANDIDATES)
-    best: Job | None = None
-    while scan.cursor:
-        yield from scan.step()
-        for job in scan.jobs:
-            if job.own_id != own_id:
-                continue
-            if job.state in prefer:
-                if whole := (yield from _with_all_fields(job, group)):
-                    return whole
-            elif best is None or best.state != "dead" or job.state == "dead":
-                best = job
-        scan.jobs.clear()
-    return (yield from _with_all_fields(best, group)) if best else None
-
-
-def _with_all_fields(job: Job, group: bytes) -> RoundTrips[Job | None]:
-    found = yield from jobs_at([job.key], group, job.id)
-    return found[0] if found else None
+    streams, name, job_id = as_text([list(keys), group, own_id])
+    for _ in range(2):  # A scheduled job may come due, and so move, before it is read.
+        found = yield from search_queue(streams, name, job_id, prefer)
+        if found is None:
+            break
+        key, entry_id = as_bytes([found.stream, found.entry_id])
+        if jobs := (yield from jobs_at([key], group, entry_id)):
+            return jobs[0]
+    return None

@@ -12,8 +12,6 @@ from felixresp.job_format import job_id_at, job_id_of
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 STATES = "running", "cancelling", "retrying", "suspended", "waiting", "scheduled"
-# In this order, a job that comes due or is cancelled during a search is not missed.
-EVERYWHERE = "scheduled", "all", "cancelling"
 Fields = Sequence[tuple[bytes, bytes]]
 
 
