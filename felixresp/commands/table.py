@@ -19,6 +19,7 @@ from felixresp.commands.groups import (
     xgroup,
     xgroup_reports,
     xjob,
+    xjob_finish,
     xpoll,
 )
 from felixresp.commands.groups.dlq import xdlq
@@ -50,6 +51,7 @@ from felixresp.commands.streams import (
     reading,
     scheduling,
     xackadd,
+    xaddonce,
     xinfo,
 )
 from felixresp.commands.users import acl
@@ -78,6 +80,7 @@ _ROWS = (
     *scheduling.ROWS,
     *configuration.ROWS,
     *xackadd.ROWS,
+    *xaddonce.ROWS,
     *increx.ROWS,
     *latency.ROWS,
     *lcs.ROWS,
@@ -103,6 +106,7 @@ _ROWS = (
     *xgroup_reports.ROWS,
     *xinfo.ROWS,
     *xjob.ROWS,
+    *xjob_finish.ROWS,
     *xoverview.ROWS,
     *xpoll.ROWS,
     *xtasks.ROWS,

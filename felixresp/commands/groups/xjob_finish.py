@@ -1,0 +1,103 @@
+"""XJOB FINISH: acknowledge succeeded jobs, and add them to their queue's history."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from felixresp.commands.args import Args
+from felixresp.commands.backpressure import check_without_reserve
+from felixresp.commands.context import Context
+from felixresp.commands.error_texts import (
+    EXHAUSTED,
+    WRONG_TYPE,
+    CommandError,
+    wrong_arity,
+)
+from felixresp.commands.groups.allowed import ON_GROUP, allowed
+from felixresp.commands.lookup import find_group
+from felixresp.commands.row import Row, key_range
+from felixresp.engine.errors import IDsExhausted, WrongType
+from felixresp.engine.groups.dlq.dead_letters import discard
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.settle import acked
+from felixresp.engine.groups.stats.job_history import record_of, trim_history
+from felixresp.engine.ids import EntryID
+from felixresp.job_format import FINISH_JOBS_MAX, HISTORY_NAME, side_key_bytes
+from felixresp.protocol.reply import Reply
+
+_NAME = b"xjob|finish"
+_NOT_ITS_HISTORY = b"ERR The second key must be the history of the first"
+_LENGTH_NOT_POSITIVE = b"ERR maxlen must be a positive integer"
+_TOO_MANY = b"ERR XJOB FINISH takes at most %d jobs" % FINISH_JOBS_MAX
+
+
+def finish(ctx: Context, args: Args) -> Reply:
+    key, name, history_key = args.bytes(), args.bytes(), args.bytes()
+    length_max = args.int(error=_LENGTH_NOT_POSITIVE)
+    if args.remaining() % 3:
+        raise wrong_arity(_NAME)
+    if args.remaining() > 3 * FINISH_JOBS_MAX:
+        raise CommandError(_TOO_MANY)
+    if length_max <= 0:
+        raise CommandError(_LENGTH_NOT_POSITIVE)
+    if history_key != side_key_bytes(key, HISTORY_NAME):
+        raise CommandError(_NOT_ITS_HISTORY)
+    group = find_group(ctx, key, name)
+    if group is None:
+        return [0, None]
+    to_wall_ms = ctx.on_the_wall(0)
+    records: dict[EntryID, list[bytes] | None] = {}
+    while args:
+        id_, result, steps = args.id(), args.bytes(), args.bytes()
+        read = partial(record_of, group, id_, result, steps, to_wall_ms)
+        records[id_] = ctx.at_once(read)
+    ids = list(records)
+    finished = ctx.at_once(partial(acked, group, ids))
+    if len(finished) < len(ids):
+        finished = finished + _discard_letters(ctx, group, ids)
+    due = [record for id_ in finished if (record := records[id_])]
+    return [len(finished), _add(ctx, history_key, due, length_max) if due else None]
+
+
+def _discard_letters(ctx: Context, group: Group, ids: list[EntryID]) -> list[EntryID]:
+    """Finish the jobs that another worker gave up after a lost claim, if the user may
+    discard dead letters. Return their IDs."""
+    if b"discard" not in allowed(ctx, group.stream.key, group.name, ON_GROUP):
+        return []
+    dead = [id_ for id_ in ids if id_ in group.dead_letters.listed]
+    discard(group, dead)
+    return dead
+
+
+def _add(
+    ctx: Context, key: bytes, records: list[list[bytes]], length_max: int
+) -> bytes | None:
+    """Append the records. Return why that is refused, since the ack stands."""
+    keyspace, db = ctx.keyspace, ctx.client.db
+    try:
+        history = keyspace.stream(db, key)
+    except WrongType:
+        return WRONG_TYPE
+    refusal = None
+    try:
+        check_without_reserve(ctx)
+        history = history or keyspace.create_stream(db, key)
+        for record in records:
+            ctx.at_once(partial(history.append_next, ctx.wall_ms, record))
+    except CommandError as error:
+        refusal = error.text
+    except IDsExhausted:
+        refusal = EXHAUSTED
+    if history is not None:  # Also on a full server, where a lower limit makes room.
+        ctx.at_once(partial(trim_history, history, length_max))
+    return refusal
+
+
+ROWS: tuple[Row, ...] = (
+    Row("XJOB|FINISH key group history:key maxlen:integer id result steps"
+        " [id result steps ...]",
+        finish, -9, "write @stream @consume",
+        key_range(2, 4, 2, "RW access update", "RW update"),
+        "stream", "0.7.0", "O(log N) for each job",
+        "Acknowledges succeeded jobs and records them in a history, in one commit."),
+)  # fmt: skip

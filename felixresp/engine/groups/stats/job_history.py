@@ -1,0 +1,80 @@
+"""The records of succeeded jobs, in a capped stream beside their queue.
+
+docs/reference/job-format.md describes them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import EntryID, format_id
+from felixresp.engine.streams.nodes import decode_fields
+from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import field_value
+from felixresp.engine.streams.trimming import Trim, trim
+from felixresp.job_format import RECORD_VALUE_BYTES
+
+_COPIED: Final = b"task", b"args", b"kwargs", b"key", b"once"
+# A longer history loses whole nodes, which need not be read from disk.
+_EXACT_LENGTH_MAX: Final = 1000
+_TRIM_LIMIT: Final = 10_000
+
+
+def record_of(
+    group: Group, id_: EntryID, result: bytes, steps: bytes, to_wall_ms: int
+) -> list[bytes] | None:
+    """Return the fields of a job's record, or None if the job was deleted.
+
+    Call this before the ack. ``to_wall_ms`` is how far the system clock is ahead of the
+    engine's. Raises NotResident.
+    """
+    entry = group.stream.entry(id_)
+    if entry is None:
+        return None
+    fields, entry_id = decode_fields(entry), format_id(id_)
+    own_id = field_value(fields, b"id") or field_value(fields, b"id_prefix") + entry_id
+    attempts, first_ms = _attempts_and_first_delivery(group, id_)
+    values = [(name, field_value(fields, name)) for name in _COPIED]
+    values += [
+        (b"id", own_id),
+        (b"entry", entry_id),
+        (b"attempts", b"%d" % attempts),
+        (b"delivered", b"%d" % (first_ms + to_wall_ms) if first_ms else b""),
+        (b"result", result),
+        (b"steps", steps),
+    ]
+    return _capped(values)
+
+
+def trim_history(history: Stream, length_max: int) -> int:
+    """Remove the oldest records, and return their number. Raises NotResident."""
+    whole_nodes = history.length > _EXACT_LENGTH_MAX
+    return trim(history, Trim(length_max, 0, whole_nodes, _TRIM_LIMIT))
+
+
+def _attempts_and_first_delivery(group: Group, id_: EntryID) -> tuple[int, int]:
+    if id_ in group.pending:
+        tally = group.tally(id_)
+        return tally.attempts, tally.first_ms
+    letter = group.dead_letters.listed.get(id_)
+    if letter is not None:
+        return letter.attempts, letter.first_delivered_ms
+    return 1, 0  # A crash has lost the delivery.
+
+
+def _capped(values: list[tuple[bytes, bytes]]) -> list[bytes]:
+    """Leave out the empty values, cut the long ones, and name those in ``cut``."""
+    record: list[bytes] = []
+    cut: list[bytes] = []
+    for name, value in values:
+        if len(value) > RECORD_VALUE_BYTES:
+            # Half a character would break a client that decodes its replies.
+            start = value[:RECORD_VALUE_BYTES].decode("utf-8", "ignore")
+            record += [name, start.encode()]
+            cut.append(name)
+        elif value:
+            record += [name, value]
+    if cut:
+        record += [b"cut", b" ".join(cut)]
+    return record
