@@ -6,16 +6,18 @@ its stored result.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
-from felixresp.client.cancelling import UNFINISHED
+from felixresp.client.cancelling import UNFINISHED, read_jobs
 from felixresp.client.round_trips import RoundTrips, ask, fields_of
 from felixresp.job_format import job_id_of, result_key, status_of
 
 # In this order, a job that comes due or is cancelled during a search is not missed.
 EVERYWHERE = "scheduled", "all", "cancelling"
 NEWER_STATES = "suspended", "cancelling"  # A server that lacks one has no such jobs.
+_CRON_RUN = re.compile(r".*(?P<entry_id>[0-9]{13}-[0-9]{1,19})", re.DOTALL)
 _BY_STATUS = {"SUCCESSFUL": "succeeded", "CANCELLED": "cancelled", "FAILED": "dead"}
 
 
@@ -39,6 +41,12 @@ def search_queue(
     Of several such jobs, return the first whose state is in ``prefer``, or else the
     last dead letter, or else the last.
     """
+    if cron_run := _CRON_RUN.fullmatch(job_id):  # No field has such an ID.
+        places = [(stream, cron_run["entry_id"]) for stream in streams]
+        rows = yield from read_jobs(places, group)
+        for stream, row in zip(streams, rows, strict=True):
+            if job := located(stream, row, job_id):
+                return job
     best: Located | None = None
     for part in EVERYWHERE:
         for stream in streams:

@@ -11,6 +11,7 @@ from felixresp.client.round_trips import Command
 from felixresp.client.waking import Report
 from felixresp.job_format import GROUP, Result, store
 from felixresp.tasks.execution.delivery import Delivery
+from felixresp.tasks.execution.history import Record, finish_command
 from felixresp.worker.consumer import nack_command
 
 # The last three are the modes of XNACK: retry, dead-letter, and give back.
@@ -31,6 +32,7 @@ class Settlement:
     # These may have keys of another cluster slot, so they cannot be in a transaction.
     extra_commands: Sequence[Command] = ()
     to_parent: Report | None = None  # It goes out before the commands.
+    record: Record | None = None  # For the queue's history. It goes with the ack.
 
     def commands(self, delivery: Delivery) -> list[Command]:
         """Return all commands for this job alone, in order."""
@@ -45,6 +47,8 @@ class Settlement:
 
     def ack_or_nack(self, delivery: Delivery) -> Command:
         stream, receipt = delivery.stream, delivery.receipt
+        if self.record:
+            return finish_command(stream, [(delivery.entry_id, self.record)])
         if self.mode == "ACK":
             return ack_command(stream, [delivery.entry_id])
         if self.mode == "RESCHEDULE":
@@ -71,6 +75,7 @@ class Settlement:
             reason=None,
             retry_count=0,
             to_parent=None,
+            record=None,
         )
 
 

@@ -18,7 +18,7 @@ class StepNames:
     """Not thread-safe."""
 
     def __init__(self) -> None:
-        self.used: set[str] = set()
+        self.used: dict[str, None] = {}  # In the order of their calls.
         self._nested: dict[str, list[str]] = defaultdict(list)  # By the outer step.
         # The steps that may be called again, with their callers, and the reverse.
         self._callers: dict[str, Caller] = {}
@@ -27,7 +27,7 @@ class StepNames:
     def use(self, name: str) -> None:
         """Note that the calling code begins a step. Raises StepError."""
         check_name(name, self.used)
-        self.used.add(name)
+        self.used[name] = None
         if outer := current_step.get():
             self._nested[outer].append(name)
         if self._raised:
@@ -56,7 +56,7 @@ class StepNames:
         while unseen:
             if (step := unseen.pop()) not in running:
                 released.add(step)
+                self.used.pop(step, None)
                 self.close(step)
                 unseen += self._nested.pop(step, ())
-        self.used -= released
         return released

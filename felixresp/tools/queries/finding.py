@@ -20,7 +20,6 @@ from felixresp.tools.queries.text_replies import as_bytes, as_text
 ENTRY_ID = re.compile(rb"[0-9]{1,19}-[0-9]{1,19}")
 _ANY_ENTRY_ID = re.compile(rb"([0-9]{1,20})(?:-([0-9]{1,20}))?")
 _GENERATED_ID = re.compile(rb"[0-9]{13}-[0-9]{1,19}")
-_CRON_RUN = re.compile(rb".+(?P<entry_id>[0-9]{13}-[0-9]{1,19})", re.DOTALL)
 
 
 class AmbiguousID(FatalError):
@@ -53,10 +52,6 @@ def find_job(
             raise AmbiguousID(jobs)
         if jobs:
             return jobs[0]
-    if cron_run := _CRON_RUN.fullmatch(id_):
-        for job in (yield from jobs_at(keys, group, cron_run["entry_id"])):
-            if job.own_id == id_:
-                return job
     return (yield from _search(keys, group, id_, prefer))
 
 

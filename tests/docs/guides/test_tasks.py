@@ -261,9 +261,34 @@ def test_a_scheduled_job_holds_its_unique_value_but_not_its_key(shop):
 def test_a_job_is_unique_until_it_starts(shop):
     shop.read("Avoid duplicate jobs")
     shop.catalog.reindex.side_effect = [OSError, None, None]
-    shop.app.on_failure(lambda *_: shop.once.enqueue(42))
+    shop.app.on_failure(lambda *_: shop.merged.enqueue(42))
 
     assert shop.outcomes() == ["retry", "done", "done"]
+
+
+def test_an_order_has_one_job(shop):
+    shop.read("Start one job for an order")
+
+    assert shop.outcomes() == ["done"]
+
+
+def test_the_state_of_a_job(shop):
+    shop.read("Ask where a job is")
+    shop.work()
+
+    assert shop.job.state() == "succeeded"
+
+
+def test_a_history_can_be_searched(shop, shell):
+    shop.read("Keep a history")
+    for to in "ann", "bob":
+        shop.send.enqueue(f"{to}@example.com", 17)
+    shop.work()
+
+    (search,) = lines(*PAGE.blocks("sh", "Keep a history"))
+
+    assert "ann@" in shell.look(search)
+    assert "bob@" not in shell.look(search)
 
 
 @pytest.mark.parametrize(("unique_per", "jobs"), [(None, 1), ("task", 2)])

@@ -64,5 +64,12 @@ def test_a_request_enqueues_a_job_and_another_reads_its_result(
         until(lambda: ask(f"{url}/{job['id']}")["status"] == "SUCCESSFUL")
 
         assert ask(f"{url}/{job['id']}")["invoice"] == "ann owes 20.00"
+        if example == "fastapi_shop":
+            order = {"number": "A-17", "customer": "bob", "prices": ["1"]}
+            status_url = url.replace("invoices", "orders/A-17")
+            assert ask(status_url) is None
+            first = ask(url, order)
+            until(lambda: ask(status_url) == first | {"state": "succeeded"})
+            assert ask(url, order) == first
         processes[0].terminate()
         assert processes[0].wait(WAIT_S) == 0

@@ -20,7 +20,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 from felixresp.tasks import App, JobStatus, Message, outbox_sql
-from felixresp.tasks.job import scheduled_jobs
+from felixresp.tasks.job.locator import scheduled_jobs
 from felixresp.tasks.outbox.relay import move_once
 from felixresp.tasks.testing import InlineWorker
 from tests.support.server_process import HOST, free_port

@@ -15,7 +15,7 @@ import redis
 from psycopg.rows import dict_row
 
 from felixresp.tasks import App, QueueFull, connection
-from felixresp.tasks.job import scheduled_jobs
+from felixresp.tasks.job.locator import scheduled_jobs
 from felixresp.tasks.outbox import database as database_module
 from felixresp.tasks.outbox import relay as relay_module
 from felixresp.tasks.outbox.database import Database

@@ -97,6 +97,22 @@ def test_a_producer_creates_the_queue_enqueues_and_cancels(admin, shop):
     assert not allowed(admin, "mail") & {"xpoll", "xack", "xnack", "xcron|set"}
 
 
+def test_a_history_and_names_need_no_more(admin, shop):
+    shop.app.configure_queue("mail", history=10)
+    PRODUCER.create(admin)
+    job = shop.send.using(once="a", run_after=timedelta(hours=1)).enqueue(0)
+    assert shop.send.find("a").id == job.id
+    assert shop.send.find("b") is None
+    assert shop.send.get_result(job.id).state() == "scheduled"
+    assert denied(admin) <= SEARCH
+
+    WORKER.create(admin)
+    InlineWorker(shop.app).run_until_empty()
+
+    assert denied(admin) <= SEARCH
+    assert sum(map(admin.xlen, admin.keys("*history"))) == 1
+
+
 def test_a_sender_only_enqueues(admin, shop):
     WORKER.create(admin)
     shop.app.set_up("mail")
@@ -123,7 +139,8 @@ def named_in_the_library(known):
     """The commands with which a tuple or a call's arguments begin."""
     package = ROOT / "felixresp"
     files = {*package.glob("tasks/**/*.py"), package / "worker" / "consumer.py"}
-    files |= {package / "client" / name for name in ("cancelling.py", "waking.py")}
+    shared = "cancelling.py", "job_state.py", "waking.py"
+    files |= {package / "client" / name for name in shared}
     files.add(package / "job_format.py")
     for file in files - {package / "tasks" / "taskiq.py"}:
         for node in ast.walk(ast.parse(file.read_text())):

@@ -6,9 +6,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from felixresp.client.round_trips import Command
-from felixresp.job_format import Result, failed_result
+from felixresp.job_format import FINISH_JOBS_MAX, Result, failed_result
 from felixresp.tasks.errors import SerializationError
 from felixresp.tasks.execution import Delivery, Settlement
+from felixresp.tasks.execution.history import Record, finish_command
 from felixresp.tasks.execution.settlement import ack_command
 from felixresp.tasks.worker.options import log
 from felixresp.worker.failures import Failure
@@ -77,6 +78,18 @@ class Answer:
     maybe_dead: list[str] = field(default_factory=list)
     # Of jobs that this batch has ended, and that had a result already.
     unstored: list[Result] = field(default_factory=list)
+    # Not settled, as the server has refused XJOB FINISH. They go again without records.
+    to_resend: list[Claim] = field(default_factory=list)
+    lost_records: int = 0
+    history_refusal: str = ""
+
+    def lose_records(self, count: int, refusal: object) -> None:
+        self.lost_records += count
+        self.history_refusal = str(refusal)
+
+    def resend_without_records(self, claims: list[Claim], refusal: Exception) -> None:
+        self.to_resend += claims
+        self.lose_records(sum(1 for one in claims if one.settlement.record), refusal)
 
 
 class Batch:
@@ -114,13 +127,22 @@ class Batch:
             exec_reply = replies[-1]
             if isinstance(exec_reply, list):
                 self._transaction.read(exec_reply, answer)
+            elif refusal := self.finish_error(replies):
+                answer.resend_without_records(self._transaction.claims, refusal)
             else:
                 answer.refused = self._transaction.claims
         return answer
 
+    def finish_error(self, replies: list[Any]) -> Exception | None:
+        """Return the error if the server lacks XJOB FINISH, or denies it."""
+        for command, reply in zip(self.commands, replies, strict=False):
+            if isinstance(reply, Exception) and command[:2] == ("XJOB", "FINISH"):
+                return reply
+        return None
+
 
 class _Part:
-    """Some commands, then a nack for each job that needs one, then a single ack."""
+    """Some commands, then a nack for each job that needs one, then the acks."""
 
     def __init__(self, stream: str, before: list[Command], claims: list[Claim]) -> None:
         self.claims = claims
@@ -128,8 +150,13 @@ class _Part:
         self._commands_before = len(before)
         self._acked: list[Claim] = []
         self._nacked: dict[Claim, Delivery] = {}
+        recorded: list[Claim] = []
+        records: list[tuple[str, Record]] = []
         for claim in claims:
-            if claim.settlement.mode == "ACK":
+            if claim.settlement.record:
+                recorded.append(claim)
+                records.append((claim.first.entry_id, claim.settlement.record))
+            elif claim.settlement.mode == "ACK":
                 self._acked.append(claim)
             else:
                 self._nacked[claim] = claim.latest
@@ -137,6 +164,11 @@ class _Part:
         self._acked_ids = [claim.first.entry_id for claim in self._acked]
         if self._acked:
             self.commands.append(ack_command(stream, self._acked_ids))
+        self._recorded: list[list[Claim]] = []  # Those of each XJOB FINISH.
+        for at in range(0, len(records), FINISH_JOBS_MAX):
+            some = slice(at, at + FINISH_JOBS_MAX)
+            self._recorded.append(recorded[some])
+            self.commands.append(finish_command(stream, records[some]))
 
     def read(self, replies: list[Any], answer: Answer) -> None:
         """Add the claims to the answer."""
@@ -154,6 +186,14 @@ class _Part:
             count = next(counts)
             if isinstance(count, int) and count < len(self._acked):
                 answer.maybe_dead += self._acked_ids
+        for claims, reply in zip(self._recorded, counts, strict=False):
+            if isinstance(reply, Exception):
+                answer.resend_without_records(claims, reply)
+                continue
+            answer.acked += claims
+            count, refusal = reply
+            if refusal:
+                answer.lose_records(count, refusal)
 
     def _unstored(self, claims: list[Claim], replies: list[Any]) -> list[Result]:
         """Return the results of these claims whose SET did not meet its condition."""

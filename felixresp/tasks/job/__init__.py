@@ -1,4 +1,4 @@
-"""An enqueued job: its status, its result, and cancelling it."""
+"""An enqueued job: its state, its result, and cancelling it."""
 
 from __future__ import annotations
 
@@ -10,19 +10,21 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import timedelta
 from enum import StrEnum
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from redis.exceptions import NoPermissionError
 
 from felixresp.client import cancelling
-from felixresp.client.round_trips import fields_of, raise_first_error, run_trips
+from felixresp.client.round_trips import raise_first_error, run_trips
 from felixresp.client.step_format import KEEP_MS, SIGNALS_MAX, steps_key
 from felixresp.client.waking import send_signal
-from felixresp.job_format import job_id_of, result_key, time_of
-from felixresp.tasks.connection import ConnectionPool, in_thread
-from felixresp.tasks.deploy.search import CLOCK_SKEW_MS, Found, Search
+from felixresp.job_format import result_key, time_of
+from felixresp.tasks.connection import in_thread
+from felixresp.tasks.deploy.search import Found, Search
 from felixresp.tasks.deploy.streams import all_streams
-from felixresp.tasks.errors import JobCancelled, JobFailed, total_seconds
+from felixresp.tasks.errors import JobCancelled, JobFailed, ResultExpired, total_seconds
+from felixresp.tasks.job.locator import Locator
 from felixresp.tasks.message import current_job
 from felixresp.tasks.steps.checks import NAME_MAX, is_name
 from felixresp.tasks.steps.values import signal_json
@@ -33,8 +35,9 @@ if TYPE_CHECKING:
 
 R_co = TypeVar("R_co", covariant=True)
 
-_PAGE = 1000
 _SEARCH_AFTER_S = 1.0
+_LATE_RESULT_S = 0.2  # A cancel or a tool stores the result after ending the job.
+_NO_MORE_RUNS = "dead", "unknown"
 _COPY_MS = 86_400_000  # The life of a signal in a queue that only may have its job.
 _warned: set[str] = set()  # The tasks that have waited for a result.
 
@@ -59,7 +62,7 @@ class JobStatus(StrEnum):
 
 
 class Job(Generic[R_co]):
-    """A handle to an enqueued job, from ``Task.enqueue`` or ``Task.get_result``.
+    """A handle to an enqueued job, from ``Task.enqueue``, ``get_result`` or ``find``.
 
     The attributes are a snapshot, which ``refresh()`` and ``result()`` update. Every
     method talks to the server, and can raise the errors that ``App`` describes.
@@ -79,13 +82,17 @@ class Job(Generic[R_co]):
         place: tuple[str, str] | None = None,
         *,
         in_any_queue: bool = False,
+        may_move: bool = True,
+        is_named: bool = False,
     ) -> None:
         self.task = task
         self.id = id_
         self.status = JobStatus.PENDING
         self.progress: Any = None
         self._place = place  # The stream and XADD's reply, where they are known.
-        self._stream, self._entry_id = place or ("", "")
+        self._stream, _ = place or ("", "")
+        self._may_move = may_move  # As a scheduled job does when it comes due.
+        self._is_named = is_named  # By ``once``, so the job is known to have existed.
         # An ID of another form, such as a cron job's, is unique only in its queue.
         self._in_any_queue = in_any_queue and bool(time_of(id_))
         self._search_at = math.inf  # See ``_look_elsewhere``.
@@ -140,6 +147,44 @@ class Job(Generic[R_co]):
         """Update the job from ``async`` code, as ``refresh`` does."""
         await in_thread(self.refresh)
 
+    def state(self) -> str:
+        """Ask the server where the job is now, as ``felixresp jobs show`` does.
+
+        For a handle from ``enqueue`` or ``find`` this takes one or two round trips.
+        The queue is searched for a handle from ``get_result``, and for a scheduled job
+        that has come due, unless it has a stored success. The search begins
+        at the time of the enqueue, but for an unknown job it reads the whole backlog.
+        The server does that if the user may run ``XJOB SCAN``. Otherwise the entries
+        are fetched, which is much slower. The handle remembers where it found the job.
+
+        Returns:
+            ``"scheduled"``, ``"waiting"``, ``"running"``, ``"retrying"``,
+            ``"suspended"``, ``"cancelling"`` or ``"dead"`` for a job in its queue.
+            For any other, the stored result makes it ``"succeeded"`` or
+            ``"cancelled"``, or ``"dead"`` if it has expired or was discarded. Without
+            a result it is ``"unknown"``: for an invented ID, a row in the outbox, and
+            after ``result_ttl``. The queue's history is never read.
+
+        Examples:
+            ```pycon
+            >>> job = add.using(run_after=timedelta(hours=1)).enqueue(2, 3)
+            >>> job.state()
+            'scheduled'
+            ```
+        """
+        streams, others = self._search()
+        state = self._locator.locate(streams).state
+        for stream in (*others.likely, *others.unavailable):
+            if state != "unknown":
+                break
+            with suppress(NoPermissionError):
+                state = self._locator.locate([stream]).state
+        return state
+
+    async def astate(self) -> str:
+        """Ask where the job is from ``async`` code, as ``state`` does."""
+        return await in_thread(self.state)
+
     def result(self, timeout: float | timedelta | None = None) -> R_co:
         """Wait until the job has ended, through all retries, and return its result.
 
@@ -149,7 +194,8 @@ class Job(Generic[R_co]):
 
         Args:
             timeout: The longest wait, in seconds or as a timedelta. 0 checks once.
-                ``None`` waits without limit, and so for ever if the result has expired.
+                ``None`` waits without limit, and so for ever if the result has expired,
+                unless the handle is from an enqueue with ``once`` or from ``find``.
 
         Returns:
             What the task returned, converted as its return annotation says.
@@ -158,6 +204,7 @@ class Job(Generic[R_co]):
             JobFailed: The job is a dead letter, or has expired. The message includes
                 the task's traceback.
             JobCancelled: The job was cancelled.
+            ResultExpired: The job's name for ``once`` has outlived its result.
             TimeoutError: There was no result in time. The job is not cancelled.
             ValueError: The task stores no results, since its ``result_ttl`` is 0.
             SerializationError: The result does not fit the return annotation.
@@ -172,10 +219,10 @@ class Job(Generic[R_co]):
             ```
         """
         pauses = self._pauses(timeout)
-        self.refresh()
+        self._poll()
         while not self.is_finished:
             time.sleep(next(pauses))
-            self.refresh()
+            self._poll()
         return self.return_value
 
     async def aresult(self, timeout: float | timedelta | None = None) -> R_co:
@@ -184,10 +231,10 @@ class Job(Generic[R_co]):
         It has the parameters, result and errors of ``result``.
         """
         pauses = self._pauses(timeout)
-        await self.arefresh()
+        await in_thread(self._poll)
         while not self.is_finished:
             await asyncio.sleep(next(pauses))
-            await self.arefresh()
+            await in_thread(self._poll)
         return self.return_value
 
     def signal(self, name: str, value: object = None) -> None:
@@ -275,9 +322,30 @@ class Job(Generic[R_co]):
         """
         return await in_thread(self.cancel, any_state=any_state)
 
+    @cached_property
+    def _locator(self) -> Locator:
+        return Locator(self.task.app, self.id, self._place, may_move=self._may_move)
+
+    def _poll(self) -> None:
+        """Refresh the job. Raise if it is named, and no result will come."""
+        self.refresh()
+        if self.is_finished or not self._is_named or self.state() not in _NO_MORE_RUNS:
+            return
+        time.sleep(_LATE_RESULT_S)
+        state = self.state()
+        self.refresh()
+        if self.is_finished or state not in _NO_MORE_RUNS:
+            return
+        ended = "is a dead letter" if state == "dead" else "has ended"
+        msg = (
+            f"job {self.id} {ended}, and its result is gone: {self.task.name} has a"
+            f" result_ttl of {self.task.result_ttl:g} s; make that as long as once_for"
+        )
+        raise JobFailed(msg) if state == "dead" else ResultExpired(msg)
+
     def _cancel_scheduled(self, streams: list[str]) -> bool:
         pool = self.task.app.server
-        for stream, ticket in self._tickets(streams):
+        for stream, ticket in self._locator.tickets(streams):
             if not pool.call("XDEL", stream, ticket):
                 return False
             deleted = cancelling.Deleted(self.id, ticket, "scheduled")
@@ -291,7 +359,7 @@ class Job(Generic[R_co]):
         self._read(streams)
         if self.status in (JobStatus.SUCCESSFUL, JobStatus.CANCELLED):
             return False  # Without a search. A failed job may have been redriven.
-        for place in self._places(streams):
+        for place in self._locator.places(streams):
             trips = cancelling.cancel(place, self.task.result_ttl)
             if run_trips(trips, self.task.app.server.send):
                 self.status = JobStatus.CANCELLED
@@ -348,24 +416,7 @@ class Job(Generic[R_co]):
     def _rules_out(self, others: Found, own: list[str]) -> bool:
         """Tell whether a full scan finds the job in its own queue. That is only worth
         it to avoid the wait for an unavailable one."""
-        return bool(others.unavailable) and any(self._places(own))
-
-    def _places(self, streams: list[str]) -> Iterator[tuple[str, str]]:
-        """Yield where the job may be, the cheapest to find first. When it comes due, it
-        moves from the schedule to the end of its stream."""
-        pool = self.task.app.server
-        if self._place:
-            yield self._place
-        for stream in streams:
-            if entry_id := pool.call("HGET", steps_key(stream, self.id), "entry"):
-                yield stream, entry_id
-        for start, end in self._ranges():
-            if not self._place:
-                yield from self._scheduled(streams, start, end)
-            for stream in streams:
-                for entry_id, words in _entries(pool, stream, start, end):
-                    if job_id_of(entry_id, fields_of(words)) == self.id:
-                        yield stream, entry_id
+        return bool(others.unavailable) and any(self._locator.places(own))
 
     def _streams(self) -> list[str]:
         if self._stream:
@@ -408,43 +459,3 @@ class Job(Generic[R_co]):
                 running.task,
                 self.task.name,
             )
-
-    def _tickets(self, streams: list[str]) -> Iterator[tuple[str, str]]:
-        """Yield the job's stream and ticket, if it is scheduled."""
-        for start, end in self._ranges():
-            yield from self._scheduled(streams, start, start if self._place else end)
-
-    def _ranges(self) -> list[tuple[str, str]]:
-        """Return the ranges of entry IDs to search, first from the time of the
-        enqueue."""
-        if self._place:
-            return [(self._entry_id, "+")]
-        since = str(max(time_of(self.id) - CLOCK_SKEW_MS, 0))
-        return [(since, "+"), ("-", since)]
-
-    def _scheduled(
-        self, streams: list[str], start: str, end: str
-    ) -> Iterator[tuple[str, str]]:
-        for stream in streams:
-            for entry in scheduled_jobs(self.task.app.server, stream, start, end):
-                if entry["fields"].get("id") == self.id:
-                    yield stream, entry["id"]
-
-
-def _entries(pool: ConnectionPool, stream: str, start: str, end: str) -> Iterator[Any]:
-    while page := pool.call("XRANGE", stream, start, end, "COUNT", _PAGE):
-        yield from page
-        last_id, _ = page[-1]
-        start = f"({last_id}"
-
-
-def scheduled_jobs(
-    pool: ConnectionPool, stream: str, start: str = "-", end: str = "+"
-) -> Iterator[dict[str, Any]]:
-    """Yield the ``id`` (a ticket), ``due`` and ``fields`` of each scheduled job."""
-    while page := pool.call("XSCHEDULE", "LIST", stream, start, end, "COUNT", _PAGE):
-        for entry in map(fields_of, page):
-            yield entry | {"fields": fields_of(entry["fields"])}
-        if entry["id"] == end:
-            return
-        start = f"({entry['id']}"

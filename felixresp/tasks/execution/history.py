@@ -1,0 +1,74 @@
+"""A worker's part of a record in the queue's history. The server adds the rest."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from felixresp.client.errors import lacks_permission
+from felixresp.client.round_trips import Command
+from felixresp.job_format import GROUP, HISTORY_NAME, RECORD_VALUE_BYTES, side_key
+from felixresp.tasks.queues import side_key_rule
+
+if TYPE_CHECKING:
+    from felixresp.tasks.execution.run import Run
+
+_SENT_MAX = RECORD_VALUE_BYTES + 1  # By the one more, the server knows a cut value.
+
+
+class Record(NamedTuple):
+    length_max: int  # Of the history.
+    result: str
+    steps: str
+
+
+def record_of(run: Run, value: object, result: str) -> Record | None:
+    """Return the record of a succeeded job, or None if its queue keeps no history.
+
+    ``result`` is the encoded value, or empty if nothing else has needed that.
+    """
+    length_max = run.app.history_lengths.get(run.delivery.queue)
+    if not length_max:
+        return None
+    assert run.task is not None
+    if not result:
+        with suppress(Exception):  # Without a history, the job would have succeeded.
+            result = run.task.codec.encode_result(value)
+    steps = ""
+    if names := run.steps.names():
+        steps = json.dumps(names[:_SENT_MAX], ensure_ascii=False, separators=(",", ":"))
+    return Record(length_max, _start_of_value(result), steps[:_SENT_MAX])
+
+
+def _start_of_value(result: str) -> str:
+    """Cut a result, and drop the list of a model's unset fields that may follow."""
+    start = result[:_SENT_MAX]
+    if ',"unset":' in start:
+        with suppress(ValueError, RecursionError):
+            _, end = json.JSONDecoder().raw_decode(start)
+            return start[:end]
+    return start
+
+
+def finish_command(stream: str, jobs: Sequence[tuple[str, Record]]) -> Command:
+    """Return an ack of these entry IDs that also stores their records."""
+    words: list[str] = []
+    for entry_id, record in jobs:
+        words += entry_id, record.result, record.steps
+    history = side_key(stream, HISTORY_NAME)
+    return "XJOB", "FINISH", stream, GROUP, history, record.length_max, *words
+
+
+def gap_warning(stream: str, count: int, refusal: object) -> str:
+    """Say that records are missing, why, and what to do."""
+    if lacks_permission(refusal):
+        rule = side_key_rule(stream, "xadd")
+        advice = f"; give the worker the ACL rules +xjob|finish {rule}"
+    elif "unknown subcommand" in str(refusal):
+        advice = "; upgrade the server to 0.7.0 or newer"
+    else:
+        advice = ""
+    jobs = "job" if count == 1 else "jobs"
+    return f"the history of {stream} lacks {count} succeeded {jobs}: {refusal}{advice}"

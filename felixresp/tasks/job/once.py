@@ -1,0 +1,97 @@
+"""One job for a name: ``using(once=...)`` and ``find``.
+
+The name is a key beside the job's stream, which XADDONCE stores with the job.
+"""
+
+from __future__ import annotations
+
+import math
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from redis.exceptions import NoPermissionError, ResponseError
+
+from felixresp.client.partitions import partition_for
+from felixresp.client.round_trips import Command
+from felixresp.job_format import ONCE_PREFIX, side_key
+from felixresp.tasks.deploy.streams import all_streams
+from felixresp.tasks.job import Job
+from felixresp.tasks.queues import side_key_rule
+
+if TYPE_CHECKING:
+    from felixresp.tasks.task import Call, Task
+
+R = TypeVar("R")
+
+ONCE_FOR_S = 86_400
+_NAME_MAX = 1000
+
+
+def checked_name(name: object) -> str:
+    """Return a name as text. As text, True or None would be one name for all jobs."""
+    if name is None or isinstance(name, bool) or not 0 < len(str(name)) <= _NAME_MAX:
+        msg = f"the name for once is {name!r:.100}: pass 1 to {_NAME_MAX} characters"
+        raise ValueError(msg)
+    return str(name)
+
+
+def check_options(task: Task[..., Any]) -> None:
+    """Raise ValueError if the task's other options could give its name two jobs."""
+    if task.connection is not None:
+        problem = "connection: the outbox cannot tell whether the name has a job"
+    elif task.unique:
+        problem = "unique: a job of another name could absorb this one"
+    elif task.queue_name != task.app.tasks.get(task.name, task).queue_name:
+        problem = "queue: only the task's own queue knows its names"
+    elif task.queue.partitions > 1 and task.key not in ("", task.once):
+        problem = "another key on a queue with partitions: each chooses the partition"
+    else:
+        return
+    msg = f"once does not work with {problem}; leave one of them out"
+    raise ValueError(msg)
+
+
+def add_command(stream: str, call: Call[Any], xadd_words: Command) -> Command:
+    """Return the XADDONCE for a job. ``xadd_words`` would follow the key of XADD."""
+    message = call.message
+    key = _name_key(stream, message.task, message.once)
+    note = f"{message.id} scheduled" if message.run_after else message.id
+    ttl_ms = math.ceil(call.task.once_for * 1000)
+    return "XADDONCE", stream, key, ttl_ms, note, *xadd_words
+
+
+def named_job(task: Task[..., R], stream: str, value: str) -> Job[R]:
+    """Return the job of a name's value, which is also the reply of XADDONCE."""
+    entry_id, _, note = value.partition(" ")
+    job_id = note.removesuffix(" scheduled")
+    return Job(task, job_id, (stream, entry_id), may_move=job_id != note, is_named=True)
+
+
+def find(task: Task[..., R], name: str) -> Job[R] | None:
+    pool, queue = task.app.server, task.queue
+    own = partition_for(queue.name, queue.partitions, name)
+    if value := pool.call("GET", _name_key(own, task.name, name)):
+        return named_job(task, own, value)
+    # The queue may have had another number of partitions.
+    if others := [stream for stream in all_streams(pool, queue) if stream != own]:
+        values = pool.call("MGET", *(_name_key(one, task.name, name) for one in others))
+        for stream, value in zip(others, values, strict=True):
+            if value:
+                return named_job(task, stream, value)
+    return None
+
+
+def with_advice(stream: str, reply: Any) -> Any:
+    """Add the next step to a refusal of XADDONCE. Any other reply stays as it is."""
+    if isinstance(reply, NoPermissionError):
+        rule = side_key_rule(stream, "xaddonce")
+        return NoPermissionError(f"{reply}; once needs the ACL rule {rule}")
+    if isinstance(reply, ResponseError) and str(reply).startswith("unknown command"):
+        return ResponseError("once needs a felixresp server of 0.7.0 or newer")
+    return reply
+
+
+def _name_key(stream: str, task_name: str, name: str) -> str:
+    # With a digest, no name makes the key pass for a result, which may expire early.
+    text = f"{task_name}\0{name}".encode("utf-8", "surrogateescape")
+    return side_key(stream, ONCE_PREFIX + sha256(text).hexdigest()[:32])
