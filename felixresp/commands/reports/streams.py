@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator, Sequence
 from heapq import merge
+from itertools import filterfalse
 from operator import attrgetter
 
 from felixresp.commands.context import Context
+from felixresp.engine.groups.stats.job_history import is_history
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Map, Reply
@@ -21,10 +23,12 @@ _NUMBER = attrgetter("number")
 def streams_where(
     ctx: Context, is_wanted: Callable[[Stream], object]
 ) -> Generator[int, None, Iterator[Stream]]:
-    """The wanted streams by number. A stream may be deleted before its turn."""
+    """The wanted streams by number, without histories. A stream may be deleted before
+    its turn."""
     streams, runs = list(ctx.keyspace.databases[ctx.client.db].streams), []
     for at in range(0, len(streams), _BATCH):
-        runs.append(sorted(filter(is_wanted, streams[at : at + _BATCH]), key=_NUMBER))
+        queues = filterfalse(is_history, streams[at : at + _BATCH])
+        runs.append(sorted(filter(is_wanted, queues), key=_NUMBER))
         yield _BATCH // 10
     return merge(*runs, key=_NUMBER)
 

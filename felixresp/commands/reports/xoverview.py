@@ -45,6 +45,7 @@ from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
 from felixresp.engine.groups.stats.holds import hold_of
+from felixresp.engine.groups.stats.job_history import is_history
 from felixresp.engine.groups.stats.joint_deaths import advised_backoff
 from felixresp.engine.groups.stats.overview import STATES, GroupStatus, State
 from felixresp.engine.groups.stats.task_queues import holds_tasks
@@ -317,7 +318,9 @@ class _Overview:
         for key in keys:
             if options.matches is None or options.name_of(key) is not None:
                 value = self._keyspace.get(self._db, key)
-                if isinstance(value, Stream) and user and user.may_see(_NAME, key):
+                if not isinstance(value, Stream) or is_history(value):
+                    continue
+                if user and user.may_see(_NAME, key):
                     yield value
 
     def _fill(self, row: StreamRow, *, in_full: bool = False) -> Iterator[int]:

@@ -17,6 +17,7 @@ from felixresp.commands.reports.streams import may_see, report
 from felixresp.commands.reports.xoverview_lists import is_ignored
 from felixresp.commands.reports.xoverview_totals import StreamRow
 from felixresp.engine.collections.list_value import ListValue
+from felixresp.engine.groups.stats.job_history import is_history
 from felixresp.engine.groups.stats.overview import GroupStatus
 from felixresp.engine.keys.list_index import QUEUE_NAME
 from felixresp.engine.streams.stream import Stream
@@ -109,7 +110,7 @@ class _Report:
         ctx = self._ctx
         row, ahead_ms = StreamRow(stream, ctx.now_ms), ctx.wall_ms - ctx.now_ms
         if not stream.groups:
-            if stream.expire_ms is not None:
+            if stream.expire_ms is not None or is_history(stream):
                 return None
             row.add_unread(ahead_ms, holds_tasks=False)
         for group in list(stream.groups.values()):

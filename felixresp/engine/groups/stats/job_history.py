@@ -11,14 +11,20 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID, format_id
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
-from felixresp.engine.streams.stream_settings import field_value
 from felixresp.engine.streams.trimming import Trim, trim
-from felixresp.job_format import RECORD_VALUE_BYTES
+from felixresp.job_format import HISTORY_NAME, RECORD_VALUE_BYTES
 
+_KEY_END: Final = f":{HISTORY_NAME}".encode()
 _COPIED: Final = b"task", b"args", b"kwargs", b"key", b"once"
 # A longer history loses whole nodes, which need not be read from disk.
 _EXACT_LENGTH_MAX: Final = 1000
 _TRIM_LIMIT: Final = 10_000
+
+
+def is_history(stream: Stream) -> bool:
+    """Tell whether reports leave the stream out. A group that reads the records, as for
+    an export, can fall behind like any other, and so makes it a queue."""
+    return not stream.groups and stream.key.endswith(_KEY_END)
 
 
 def record_of(
@@ -32,10 +38,12 @@ def record_of(
     entry = group.stream.entry(id_)
     if entry is None:
         return None
-    fields, entry_id = decode_fields(entry), format_id(id_)
-    own_id = field_value(fields, b"id") or field_value(fields, b"id_prefix") + entry_id
+    words, entry_id = decode_fields(entry), format_id(id_)
+    # Backwards, since the first field of a name counts.
+    fields = {words[at]: words[at + 1] for at in range(len(words) - 2, -1, -2)}
+    own_id = fields.get(b"id") or fields.get(b"id_prefix", b"") + entry_id
     attempts, first_ms = _attempts_and_first_delivery(group, id_)
-    values = [(name, field_value(fields, name)) for name in _COPIED]
+    values = [(name, fields.get(name, b"")) for name in _COPIED]
     values += [
         (b"id", own_id),
         (b"entry", entry_id),
@@ -49,8 +57,12 @@ def record_of(
 
 def trim_history(history: Stream, length_max: int) -> int:
     """Remove the oldest records, and return their number. Raises NotResident."""
+    if history.length <= length_max:
+        return 0
+    # A node above the limit would never go.
+    limit = max(_TRIM_LIMIT, history.padded_nodes[history.padding].live)
     whole_nodes = history.length > _EXACT_LENGTH_MAX
-    return trim(history, Trim(length_max, 0, whole_nodes, _TRIM_LIMIT))
+    return trim(history, Trim(length_max, 0, whole_nodes, limit))
 
 
 def _attempts_and_first_delivery(group: Group, id_: EntryID) -> tuple[int, int]:
