@@ -43,6 +43,8 @@ XCFGSET s RETENTION QUEUE MAX-BACKLOG 4
 XCFGSET s DUE-FIELD '' UNIQUE-FIELD '' MAX-BACKLOG 0
 XCRON SET s tick '* * * * * *' FIELDS f v
 XACKADD s g {WALL_MS}-1 s f v
+XADDONCE s {{s}}:once:a 1000 n * f v
+XJOB FINISH s g {{s}}:felixresp-history 3 {WALL_MS}-1 r s
 XGROUP CONFIG SET s g mode redis
 """.strip().splitlines()  # fmt: skip
 

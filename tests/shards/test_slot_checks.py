@@ -59,6 +59,7 @@ def test_every_write_to_a_foreign_key_is_redirected(kind):
             tried.add(command.name)
 
     assert {b"set", b"xadd", b"xackadd", b"xgroup|create", b"lmove", b"eval"} <= tried
+    assert {b"xaddonce", b"xjob|finish"} <= tried
 
 
 @pytest.mark.parametrize("kind", DOORS)

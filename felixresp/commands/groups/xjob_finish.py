@@ -19,9 +19,10 @@ from felixresp.commands.row import Row, key_range
 from felixresp.engine.errors import IDsExhausted, WrongType
 from felixresp.engine.groups.dlq.dead_letters import discard
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.settle import acked
+from felixresp.engine.groups.settle import acked, would_ack
 from felixresp.engine.groups.stats.job_history import record_of, trim_history
 from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.stream_settings import PLAIN
 from felixresp.job_format import FINISH_JOBS_MAX, HISTORY_NAME, side_key_bytes
 from felixresp.protocol.reply import Reply
 
@@ -50,13 +51,20 @@ def finish(ctx: Context, args: Args) -> Reply:
     while args:
         id_, result, steps = args.id(), args.bytes(), args.bytes()
         read = partial(record_of, group, id_, result, steps, to_wall_ms)
-        records[id_] = ctx.at_once(read)
+        records[id_] = ctx.at_once(read) if _may_finish(ctx, group, id_) else None
     ids = list(records)
     finished = ctx.at_once(partial(acked, group, ids))
     if len(finished) < len(ids):
         finished = finished + _discard_letters(ctx, group, ids)
     due = [record for id_ in finished if (record := records[id_])]
     return [len(finished), _add(ctx, history_key, due, length_max) if due else None]
+
+
+def _may_finish(ctx: Context, group: Group, id_: EntryID) -> bool:
+    """Tell whether the job's entry is worth reading, which may take the disk."""
+    if id_ in group.pending or id_ in group.dead_letters.listed:
+        return True
+    return ctx.at_once(partial(would_ack, group, id_))
 
 
 def _discard_letters(ctx: Context, group: Group, ids: list[EntryID]) -> list[EntryID]:
@@ -81,7 +89,9 @@ def _add(
     refusal = None
     try:
         check_without_reserve(ctx)
-        history = history or keyspace.create_stream(db, key)
+        if history is None:
+            history = keyspace.create_stream(db, key)
+            history.configure(PLAIN)  # Under a queue's retention XTRIM erases nothing.
         for record in records:
             ctx.at_once(partial(history.append_next, ctx.wall_ms, record))
     except CommandError as error:

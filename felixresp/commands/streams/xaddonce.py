@@ -8,11 +8,15 @@ from felixresp.commands.context import Context
 from felixresp.commands.error_texts import CommandError, invalid_expire
 from felixresp.commands.row import Row, key_range
 from felixresp.commands.streams.entries import xadd
+from felixresp.engine.keys.results import is_result_key
 from felixresp.job_format import ONCE_PREFIX, side_key_bytes
 from felixresp.protocol.reply import Reply
 
 _NAME = b"xaddonce"
 _NOT_ITS_NAME = b"ERR The name's key must begin with {KEY}:once: for the stream KEY"
+_LIKE_A_RESULT = b"ERR The name's key must not have the form of a result's key"
+_NOTE_BYTES_MAX = 1000
+_NOTE_TOO_LONG = b"ERR The note must have at most %d bytes" % _NOTE_BYTES_MAX
 
 
 def xaddonce(ctx: Context, args: Args) -> Reply:
@@ -20,6 +24,10 @@ def xaddonce(ctx: Context, args: Args) -> Reply:
     # Or a user with only @stream could read and write any string.
     if not name_key.startswith(side_key_bytes(key, ONCE_PREFIX)):
         raise CommandError(_NOT_ITS_NAME)
+    if is_result_key(name_key):  # It could expire early.
+        raise CommandError(_LIKE_A_RESULT)
+    if len(note) > _NOTE_BYTES_MAX:
+        raise CommandError(_NOTE_TOO_LONG)
     expire_ms = ctx.wall_ms + integer(ttl)
     if not ctx.wall_ms < expire_ms <= INT64_MAX:
         raise invalid_expire(_NAME)

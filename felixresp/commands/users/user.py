@@ -61,7 +61,7 @@ class User:
         return worst
 
     def _check_xadd(self, request: list[bytes], index: int) -> Refusal | None:
-        """Any selector may allow XACKADD's second half, as if it were sent apart."""
+        """Any selector may allow the XADD within a command, as if sent apart."""
         if not index:
             return None
         found = [selector.check_xadd(request, index) for selector in self.selectors]

@@ -110,6 +110,20 @@ def test_a_lost_delivery_is_acked_only_without_a_unique_field(
 
 
 @pytest.mark.parametrize("how", ["crash", "checkpoint"])
+def test_a_job_whose_delivery_was_lost_has_one_name_and_one_record(driver, how):
+    driver.run("XCFGSET s UNIQUE-FIELD ''")
+    add = "XADDONCE s {s}:once:a 1000 note 1-0 f v"
+    finish = "XJOB FINISH s g {s}:felixresp-history 9 1-0 r s"
+    driver.run(add)
+
+    for finished in (1, 0):
+        driver.restart(how)
+        assert driver.show(add) == "1-0 note"
+        assert driver.show(finish) == [finished, None]
+        assert driver.show("XLEN {s}:felixresp-history") == 1
+
+
+@pytest.mark.parametrize("how", ["crash", "checkpoint"])
 def test_tickets_and_cron_runs_stay_unique(driver, how):
     driver.script("XCFGSET s DUE-FIELD at\nXCRON SET s c '* * * * *' FIELDS u cron")
     driver.run("XADD s * u soon at +5")

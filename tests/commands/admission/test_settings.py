@@ -65,6 +65,7 @@ def test_both_commands_need_a_stream(driver):
         "XADD s * f v",
         "XGROUP CREATE s g 0 MKSTREAM",
         "XACKADD old g 1-0 s f v",
+        "XADDONCE s {s}:once:a 1000 note * f v",
     ],
 )
 def test_only_new_streams_get_the_servers_defaults(driver, line):

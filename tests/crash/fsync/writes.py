@@ -147,6 +147,8 @@ both  | XADD $ 1-1 f v ; XCFGSET $ DUE-FIELD d | XADD $ * d +9999999            
 both  | XADD $ 1-1 f v                       | XCRON SET $ c '0 0 29 2 *' FIELDS f v     | XCRON LIST $
 both  | XCRON SET $ c '0 0 29 2 *' FIELDS f v | XCRON DEL $ c                             | XCRON LIST $
 both  | READ                                 | XACKADD $ g 1-1 $2 f v                    | XPENDING $ g ; XLEN $2
+both  |                                      | XADDONCE $ {$}:once:a 9999999 n * f v     | XLEN $ ; GET {$}:once:a ; PEXPIRETIME {$}:once:a
+both  | READ                                 | XJOB FINISH $ g {$}:felixresp-history 9 1-1 r s | XPENDING $ g ; XRANGE {$}:felixresp-history - +
 both  | GROUP                                | XJOB ADD $ f v                            | XLEN $
 both  | GROUP                                | XJOB CANCEL $ g 1-1                       | XLEN $
 both  | READ                                 | XJOB REVOKE $ g 1-1                       | XLEN $

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from zlib import crc32
 
+from felixresp.job_format import HISTORY_NAME
 from tests.support.waiting import until
 from tests.support.wire import Wire, named
 
@@ -41,6 +42,11 @@ def _read_key(client: Wire, key: str) -> tuple:
     match key.partition(":")[0]:
         case "queue":
             return _read_jobs(client, key)
+        case "{queue" if key.endswith(HISTORY_NAME):
+            records = client.call("XRANGE", key, "-", "+")
+            return tuple(int(named(fields)["result"]) for _, fields in records)
+        case "{queue":  # A name of XADDONCE.
+            return (int(client.call("GET", key).split()[1]),)
         case "cron":
             schedules = client.call("XCRON", "LIST", key)
             return tuple(sorted(int(named(each)["name"]) for each in schedules))

@@ -83,11 +83,19 @@ class Session:
         self.promises.append(Promise(phase, [dict(self.model), *also_right], refusal))
         os.write(self._marks, b".")
 
-    def write(self, key: str, value: tuple, *command: bytes | str | int) -> Any:
+    def write(
+        self,
+        key: str,
+        value: tuple,
+        *command: bytes | str | int,
+        also: Contents | None = None,
+    ) -> Any:
         """Send a command that gives the key this value, and return its reply. Until
-        that has come, the old value is right too."""
+        that has come, the old value is right too. ``also`` has other keys that change
+        in the same commit."""
         phase, before = self.promises[-1].phase, dict(self.model)
         self.model[key] = value
+        self.model.update(also or {})
         self.begin(phase, before)
         reply = self.client.call(*command)
         self.begin(phase)

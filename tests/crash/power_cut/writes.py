@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from zlib import crc32
 
+from felixresp.job_format import HISTORY_NAME, ONCE_PREFIX, side_key
 from tests.crash.power_cut.contents import (
     DURABLE_CLAIMS,
     GROUP,
     LATER,
     SOON,
+    Contents,
     wait_for_due_jobs,
 )
 from tests.crash.power_cut.session import Session
 from tests.support.wire import named
 
 _HOUR_MS = 3_600_000
+_RECORDS_MAX = 4
 _MIB = 2**20
 _RARELY = "7 3 29 2 *"
 
@@ -91,7 +94,12 @@ class Queue:
         due = dice.choice([b"0", b"0", SOON, LATER])
         fields = "number", job, "due", due, "data", dice.randbytes(dice.randrange(3000))
         state = "scheduled" if due == LATER else "waiting"
-        self._ids[job] = self._set(job, state, "XADD", self._key, "*", *fields)
+        if job % 2:
+            name = side_key(self._key, f"{ONCE_PREFIX}{job}")
+            add = "XADDONCE", self._key, name, 24 * _HOUR_MS, job, "*", *fields
+            self._ids[job] = self._set(job, state, *add, also={name: (job,)}).split()[0]
+        else:
+            self._ids[job] = self._set(job, state, "XADD", self._key, "*", *fields)
         wait_for_due_jobs(self._session.client, self._key)
 
     def _run(self) -> None:
@@ -107,12 +115,21 @@ class Queue:
         )
         if state == "delayed" and job in self._once_dead:  # It would have no backoff.
             state = "finished"
+        if state == "finished" and job % 3:
+            self._finish_with_record(job)
+            return
         command = {
             "finished": ("XACK", *group, id_),
             "dead": ("XNACK", *group, "FATAL", "IDS", 1, id_),
             "delayed": ("XNACK", *group, "FAIL", "IDS", 1, id_, "DELAY", _HOUR_MS),
         }[state]
         self._set(job, state, *command)
+
+    def _finish_with_record(self, job: int) -> None:
+        history = side_key(self._key, HISTORY_NAME)
+        records = (*self._session.model.get(history, ()), job)[-_RECORDS_MAX:]
+        words = self._key, GROUP, history, _RECORDS_MAX, self._ids[job], job, ""
+        self._set(job, "finished", "XJOB", "FINISH", *words, also={history: records})
 
     def _settle_dead(self) -> None:
         if (job := self._first("dead")) is not None:
@@ -137,8 +154,14 @@ class Queue:
     def _first(self, state: str) -> int | None:
         return next((job for job, has in self._states.items() if has == state), None)
 
-    def _set(self, job: int, state: str, *command: bytes | str | int):
+    def _set(
+        self,
+        job: int,
+        state: str,
+        *command: bytes | str | int,
+        also: Contents | None = None,
+    ):
         """Send the command that puts a job in this state; an empty one removes it."""
         self._states[job] = state
         jobs = tuple(item for item in self._states.items() if item[1])
-        return self._session.write(self._key, jobs, *command)
+        return self._session.write(self._key, jobs, *command, also=also)

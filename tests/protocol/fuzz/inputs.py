@@ -14,6 +14,8 @@ _COMMANDS = (
     b"XREAD BLOCK 0 STREAMS s $", b"XCFGSET s DUE-FIELD d UNIQUE-FIELD f", b"XCFGGET s",
     b"XADD s * d +5000 f v", b"XSCHEDULE LIST s - + COUNT 2", b"XACKADD s g 5 s f v",
     b"XCRON SET s c 0\t0\t*\t*\t* TZ UTC FIELDS f v", b"XCRON LIST s",
+    b"XADDONCE s {s}:once:a 9999999 n 7 f v",
+    b"XJOB FINISH s g {s}:felixresp-history 2 5 r s",
     b"XGROUP CONFIG SET s g key-field f priority-field g",
 )
 _WORDS = (
