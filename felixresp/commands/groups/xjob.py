@@ -20,6 +20,14 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.groups.action_log import log_action
 from felixresp.commands.groups.paging import read_count
 from felixresp.commands.groups.xjob_batch import Batch
+from felixresp.commands.groups.xjob_history import (
+    SUCCEEDED,
+    ScanHistory,
+    ScanHistoryForID,
+    history_of,
+    may_read_history,
+    record_row,
+)
 from felixresp.commands.groups.xjob_scan import (
     ALL,
     Filter,
@@ -56,7 +64,13 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Map, Reply
 
 _ADD = b"xjob|add"
-_STATES = WAITING, SCHEDULED, RUNNING, RETRYING, SUSPENDED, CANCELLING, DEAD, ALL
+_HISTORY_DENIED = b"NOPERM No permissions to access the key of the queue's history"
+_SCANS: dict[bytes, type[Scan]] = {
+    **dict.fromkeys((WAITING, RUNNING, RETRYING, SUSPENDED, DEAD, ALL), Scan),
+    SCHEDULED: ScanByDue,
+    CANCELLING: ScanCancelling,
+    SUCCEEDED: ScanHistory,
+}
 _CURSOR = re.compile(rb"[0-9a-f]{1,64}")
 _COUNT = 20
 _IDS_MAX = 200  # A batch takes no more.
@@ -77,6 +91,12 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
     def step(ctx: Context) -> Reply | None:
         nonlocal size
         stream, group = _queue(ctx, key, name)
+        if isinstance(scanner, ScanHistory):
+            if not may_read_history(ctx, b"xjob|scan", key):
+                raise CommandError(_HISTORY_DENIED)
+            if (history := history_of(ctx, key)) is None:
+                return [b"0", rows]
+            stream = history
         turn_end = scanner.work + _TURN_WORK
         while (start := scanner.position) is not None:
             if not scanner.wanted or size >= _REPLY_BYTES or summary.is_full:
@@ -90,6 +110,10 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
                 scanner.work += summary.add(ctx, group, jobs)
             elif form == _JUSTID:
                 rows.extend(format_id(job.id) for job in jobs)
+            elif isinstance(scanner, ScanHistory):
+                rows.extend(map(record_row, jobs))
+                size += sum(len(job.entry) for job in jobs)
+                scanner.work += len(jobs) * _ROW_WORK
             else:
                 for job in jobs:
                     fields = decode_fields(job.entry)
@@ -198,8 +222,8 @@ def _queue(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Group | None]
 def _scanner(args: Args) -> tuple[Scan, bytes]:
     """Also return the form of the reply: JUSTID, SUMMARY, or empty."""
     state, cursor, count, form = args.bytes().lower(), args.bytes(), 0, b""
-    filter_ = Filter()
-    if state not in _STATES:
+    filter_, kind = Filter(), _SCANS.get(state)
+    if kind is None:
         raise CommandError(SYNTAX)
     if not _CURSOR.fullmatch(cursor):
         raise CommandError(INVALID_CURSOR)
@@ -207,21 +231,22 @@ def _scanner(args: Args) -> tuple[Scan, bytes]:
         option = args.token()
         if option == b"COUNT":
             count = read_count(args)
-        elif option == b"TEXT":
+        elif option == b"TEXT" and kind is not ScanHistoryForID:
             filter_ = filter_._replace(text=args.bytes())
+        elif option == b"ID" and kind is ScanHistory and not filter_.text:
+            filter_, kind = filter_._replace(text=args.bytes()), ScanHistoryForID
         elif option == b"TASK":
             filter_ = filter_._replace(task=args.bytes())
         elif option == b"PATTERN":
             filter_ = filter_._replace(pattern=args.bytes())
         elif option == b"REASONS":
             filter_ = filter_._replace(reasons=True)
-        elif option in (_JUSTID, _SUMMARY) and not form:
+        elif option in (_JUSTID, _SUMMARY) and not form and state != SUCCEEDED:
             form = option
         else:
             raise CommandError(SYNTAX)
-    kind = ScanCancelling if state == CANCELLING else Scan
-    if state == SCHEDULED:
-        kind = ScanByTicket if form or filter_ != Filter() else ScanByDue
+    if state == SCHEDULED and (form or filter_ != Filter()):
+        kind = ScanByTicket
     count = count or (sys.maxsize if form == _SUMMARY else _COUNT)
     return kind(int(cursor, 16), state, filter_, count), form
 
@@ -306,8 +331,9 @@ ROWS: tuple[Row, ...] = (
         "Makes scheduled or retrying jobs due now.",
         tips="nondeterministic_output"),
     Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | SUSPENDED"
-        " | CANCELLING | DEAD | ALL> cursor [COUNT count] [TEXT text] [TASK name]"
-        " [PATTERN pattern] [REASONS] [JUSTID | SUMMARY]",
+        " | CANCELLING | DEAD | SUCCEEDED | ALL> cursor [COUNT count]"
+        " [TEXT text | ID id] [TASK name] [PATTERN pattern] [REASONS]"
+        " [JUSTID | SUMMARY]",
         scan, -6, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(N) where N is the number of jobs read",
         "Returns a page of the jobs in one state, and the next cursor."),

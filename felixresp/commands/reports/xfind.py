@@ -3,6 +3,8 @@
 There is no index of IDs, so the search makes passes over the streams, the cheapest
 first. The first looks up what the ID names: a result, an entry, a ticket. The next read
 ever more entries around the time in a generated ID, and the last reads all.
+In each pass a stream's history comes after the stream, so that a job that succeeds
+meanwhile is not missed.
 docs/reference/job-format.md describes the IDs and keys.
 """
 
@@ -21,7 +23,14 @@ from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import INVALID_CURSOR, SYNTAX, CommandError
 from felixresp.commands.groups.xjob import job_row
-from felixresp.commands.groups.xjob_scan import Job
+from felixresp.commands.groups.xjob_history import (
+    SUCCEEDED,
+    ScanHistoryForID,
+    history_of,
+    may_read_history,
+    record_row,
+)
+from felixresp.commands.groups.xjob_scan import Filter, Job
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.reports.streams import (
     UNIT_BYTES,
@@ -43,7 +52,7 @@ from felixresp.engine.streams.nodes import Node, View, decode_fields, encode_ent
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import field_value
 from felixresp.engine.strings.string_value import String
-from felixresp.job_format import ID_FIELDS, job_id_of, result_key, time_of
+from felixresp.job_format import GROUP, ID_FIELDS, job_id_of, result_key, time_of
 from felixresp.protocol.reply import Map, Reply
 
 _LOOKUP, _EVERYTHING, _END = 0, 3, 4
@@ -54,12 +63,15 @@ _ENTRY_ID = re.compile(rb"[0-9]+-[0-9]+")
 _PREFIXED = re.compile(rb"(.+)([0-9]{13}-[0-9]+)", re.DOTALL)
 _TEXT = "latin-1"  # job_format takes text, and this maps any byte to it and back.
 _GET_JOB = b"xjob|get"
+_GROUP = GROUP.encode()
 _ID_BYTES, _RESULT_BYTES, _ROWS, _GROUPS = 1000, 64 * 1024, 50, 10
 _CALL_WORK, _LOAD_WORK, _ROW_WORK = 40_000, 100, 10
 _NODES, _STEP_BYTES = 64, 256 * 1024  # The most that one step reads.
 _NODE_BYTES = 2048  # The cost of visiting a node, or one entry of it.
 _CLAIMS_MAX, _CLAIMS_PER_UNIT = 10_000, 10
 _IN_STREAM = MAX_ID + 1  # Positions below are tickets, and the rest entry IDs.
+_IN_HISTORY = 2 * _IN_STREAM  # From here on they are the ranks of ScanHistory.
+_CLOCK_SKEW_MS = 10_000  # A record that predates its ID by more needs the last pass.
 _LAST = attrgetter("last")
 _T = TypeVar("_T")
 
@@ -109,7 +121,10 @@ class _Search:
             self._add_result(b"", CELERY_RESULT + self._id)
 
         def is_wanted(stream: Stream) -> bool:
-            may_have_it = pass_ == _LOOKUP or stream.length or stream.schedule
+            has_jobs = stream.length or stream.schedule
+            may_have_it = (
+                pass_ == _LOOKUP or has_jobs or history_of(self._ctx, stream.key)
+            )
             return bool(may_have_it) and stream.number >= first
 
         if pass_ < _END:
@@ -136,10 +151,7 @@ class _Search:
             while position is not None:
                 if not (exists(ctx, stream) and may_see(ctx, _GET_JOB, stream.key)):
                     break
-                if pass_ == _LOOKUP:
-                    self._look_up(stream)
-                    break
-                position = ctx.at_once(partial(self._read, stream, position))
+                position = self._step(stream, position)
                 if position is not None:
                     self._place = _Place(pass_, stream.number, position)
                     yield
@@ -147,6 +159,51 @@ class _Search:
             yield
         goes_on = self._time_ms or pass_ == _EVERYTHING
         self._place = _Place(pass_ + 1 if goes_on else _EVERYTHING)
+
+    def _step(self, stream: Stream, position: int) -> int | None:
+        """Search on; return the next position, or None if the queue is done."""
+        ctx = self._ctx
+        if position >= _IN_HISTORY:
+            return self._read_history(stream, position - _IN_HISTORY)
+        if self._place.pass_ == _LOOKUP:
+            self._look_up(stream)
+            # A client stops after this pass if it finds a result or an entry ID.
+            has_result = _result_key(stream.key, self._id) in self._results
+            if not has_result and self._entry_id is None:
+                return None
+        elif following := ctx.at_once(partial(self._read, stream, position)):
+            return following
+        return _IN_HISTORY if history_of(ctx, stream.key) else None
+
+    def _read_history(self, stream: Stream, rank: int) -> int | None:
+        """Search one node of the stream's history, newest first."""
+        ctx, key = self._ctx, stream.key
+        history = history_of(ctx, key)
+        name = _GROUP if _GROUP in stream.groups else next(iter(stream.groups), None)
+        if history is None or not may_read_history(ctx, _GET_JOB, key):
+            return None
+        if not may_see(ctx, _GET_JOB, key, name):
+            return None
+        low, high = self._window()
+        rank = max(rank, MAX_ID - high)
+        scan = ScanHistoryForID(rank, SUCCEEDED, Filter(self._id), _ROWS)
+        for record in self._loaded(partial(scan.advance, history, None, rank)):
+            row = record_row(record)
+            self._jobs.append(Map(((b"key", key), (b"group", name), (b"job", row))))
+            self._add_result(key, _result_key(key, _own_id(record)))
+        self._work += scan.work // UNIT_BYTES
+        if scan.position is None or MAX_ID - scan.position < low:
+            return None
+        return _IN_HISTORY + scan.position
+
+    def _window(self) -> tuple[EntryID, EntryID]:
+        """Return the lowest and the highest ID that this pass reads."""
+        time_ms = self._time_ms or (self._entry_id or 0) >> 64
+        if self._place.pass_ == _LOOKUP:
+            return max(time_ms - _CLOCK_SKEW_MS, 0) << 64, MAX_ID
+        if window_ms := _WINDOWS_MS.get(self._place.pass_):
+            return max(time_ms - window_ms, 0) << 64, time_ms + window_ms << 64
+        return 0, MAX_ID
 
     def _look_up(self, stream: Stream) -> None:
         self._add_result(stream.key, _result_key(stream.key, self._id))
@@ -172,10 +229,7 @@ class _Search:
 
     def _read(self, stream: Stream, position: int) -> int | None:
         """Search some nodes; return the next position, or None at the stream's end."""
-        low, high = 0, MAX_ID
-        if window_ms := _WINDOWS_MS.get(self._place.pass_):
-            low = max(self._time_ms - window_ms, 0) << 64
-            high = self._time_ms + window_ms << 64
+        low, high = self._window()
         pages = stream.schedule.pages if stream.schedule else []
         if position < _IN_STREAM:
             at = bisect_left(pages, max(position, low), key=lambda page: page.node.last)

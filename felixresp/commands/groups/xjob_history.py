@@ -1,0 +1,103 @@
+"""Read a queue's history of succeeded jobs, for XJOB SCAN and XFIND."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+
+from felixresp.commands.context import Context
+from felixresp.commands.groups.xjob_scan import Job, Scan
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.fields import value_of
+from felixresp.engine.ids import MAX_ID, InvalidID, format_id, parse_id
+from felixresp.engine.streams.nodes import Node, decode_fields
+from felixresp.engine.streams.stream import Stream
+from felixresp.job_format import HISTORY_NAME, RECORD_VALUE_BYTES, side_key_bytes
+from felixresp.protocol.reply import Map, Reply
+
+SUCCEEDED = b"succeeded"
+# Without the times and counts, which would match most short numbers.
+_SEARCHED = b"task", b"args", b"kwargs", b"key", b"once", b"id", b"result", b"steps"
+_SHOWN = *_SEARCHED, b"delivered", b"cut"
+
+
+class ScanHistory(Scan):
+    """The records that pass a filter, newest first. A rank is MAX_ID less the ID."""
+
+    def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:  # noqa: ARG002
+        newest = MAX_ID - start
+        at = bisect_right(stream.nodes, newest, key=lambda node: node.first)
+        if not at:
+            self.position = None
+            return ()
+        node, jobs = stream.nodes[at - 1], list[Job]()
+        oldest = node.first
+        if self._may_have_text(stream, node):
+            view = stream.view(node)
+            for position in reversed(range(view.position(newest + 1))):
+                if view.is_live(position) and self._takes(view.entry(position)):
+                    jobs.append(Job(view.ids[position], view.entry(position)))
+                if len(jobs) == self.wanted:
+                    oldest = view.ids[position]
+                    break
+        self.position = MAX_ID - oldest + 1
+        self.wanted -= len(jobs)
+        return jobs
+
+    def _takes(self, record: bytes) -> bool:
+        if not self._matches(record):
+            return False
+        self.work += len(_SEARCHED) * len(record)
+        return any(self._text in value_of(record, name) for name in _SEARCHED)
+
+
+class ScanHistoryForID(ScanHistory):
+    """The records whose own ID or entry ID is the filter's text."""
+
+    def _may_have_text(self, stream: Stream, node: Node) -> bool:
+        if not super()._may_have_text(stream, node):
+            return False
+        # A short ID, such as an order's number, is part of some value in every node.
+        return node.payload is None or b"\n%b\r" % self._text in node.payload
+
+    def _takes(self, record: bytes) -> bool:
+        if not self._matches(record):
+            return False
+        return self._text in (value_of(record, b"id"), value_of(record, b"entry"))
+
+
+def history_of(ctx: Context, key: bytes) -> Stream | None:
+    history = ctx.keyspace.get(ctx.client.db, side_key_bytes(key, HISTORY_NAME))
+    return history if isinstance(history, Stream) else None
+
+
+def may_read_history(ctx: Context, command: bytes, key: bytes) -> bool:
+    user = ctx.server.users.effective_user(ctx.client)
+    history_key = side_key_bytes(key, HISTORY_NAME)
+    return user is not None and user.may_see(command, history_key, None)
+
+
+def record_row(record: Job) -> Reply:
+    """Return a row like that of any job. Anyone may have added the record with XADD."""
+    strings = [one[:RECORD_VALUE_BYTES] for one in decode_fields(record.entry)]
+    values = dict(zip(strings[::2], strings[1::2], strict=True))
+    attempts = values.get(b"attempts", b"")[:18]
+    fields = [(name, values[name]) for name in _SHOWN if name in values]
+    try:
+        entry_id = parse_id(values.get(b"entry", b""))
+    except InvalidID:
+        entry_id = 0
+    return Map(
+        (
+            (b"id", format_id(entry_id)),
+            (b"state", SUCCEEDED),
+            (b"attempts", int(attempts) if attempts.isdigit() else 0),
+            (b"consumer", b""),
+            (b"since", record.id >> 64),
+            (b"until", 0),
+            (b"reason", b""),
+            (b"fields", [string for field in fields for string in field]),
+            (b"cut", int(b"cut" in values)),
+            (b"record", format_id(record.id)),
+        )
+    )
