@@ -1,41 +1,42 @@
-"""``felixresp jobs list`` and ``show``."""
+"""``felixresp jobs list``, and the flags of ``show``."""
 
 from __future__ import annotations
 
-import os
 import sys
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
+from typing import Any
 
-from felixresp.cli.admin.entry import show_entry
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import add_queue, named_queue, queue_name
 from felixresp.cli.jobs.filters import add_filters, explain_no_match, read_filter
-from felixresp.cli.jobs.lookup import add_job, named_job
+from felixresp.cli.jobs.lookup import add_job
+from felixresp.cli.jobs.showing import show
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
-from felixresp.cli.output.terminal import BOLD, Terminal
+from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.job_state import EVERYWHERE
 from felixresp.job_format import queue_of
 from felixresp.tools.display.bulk import is_too_old
-from felixresp.tools.display.escaping import printable, reason_line, value_lines
+from felixresp.tools.display.escaping import printable, reason_line
 from felixresp.tools.display.formatting import counted
 from felixresp.tools.display.hints import hint
+from felixresp.tools.display.history import NEEDS_UPGRADE, history_note
 from felixresp.tools.display.jobs import content, progress
 from felixresp.tools.display.matches import matches
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.bulk.listing import QueueScan
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.details import Letter
-from felixresp.tools.queries.jobs import STATES, Job
+from felixresp.tools.queries.history import read_history
+from felixresp.tools.queries.jobs import STATES, SUCCEEDED, Job
 from felixresp.tools.queries.queues.lookup import QueueGroup
-from felixresp.tools.queries.steps import read_steps
 
 _LIST = (
     "List the first running, cancelling, retrying, suspended, waiting and scheduled"
     " jobs of a queue, or search them. Scheduled jobs come soonest first, unless they"
-    " are searched."
+    " are searched. --state succeeded reads the queue's history, newest first."
 )
 _LIST_EPILOG = """
 examples:
@@ -43,6 +44,7 @@ examples:
   felixresp jobs list mail --state scheduled --count 100
   felixresp jobs list mail --state retrying --task shop.send
   felixresp jobs list mail --text ann@example.com
+  felixresp jobs list mail --state succeeded --text ann@example.com
 
 With --json, each job is one line, with the start of long values.
 """
@@ -53,6 +55,7 @@ examples:
 """
 _COUNT_MAX = 100_000
 _MORE = "There are more: raise --count, or search with --text."
+_MORE_SUCCEEDED = "There are older ones: raise --count."
 _MORE_MATCH = "There are more, which a change by this filter takes too: raise --count."
 
 
@@ -61,7 +64,7 @@ def add_parsers(commands: Subparsers) -> None:
     describe(command, _LIST, _LIST_EPILOG)
     add_queue(command)
     command.add_argument(
-        "--state", choices=(*STATES, "dead"), help="only jobs in this state"
+        "--state", choices=(*STATES, "dead", SUCCEEDED), help="only jobs in this state"
     )
     add_filters(command)
     command.add_argument(
@@ -75,7 +78,7 @@ def add_parsers(commands: Subparsers) -> None:
     command = commands.add_parser("show", help="show one job")
     describe(command, "Show one job: state, attempts and fields.", _SHOW_EPILOG)
     add_job(command)
-    command.set_defaults(act=_show)
+    command.set_defaults(act=show)
 
 
 def _list(server: Client, args: Namespace) -> int:
@@ -91,6 +94,8 @@ def _list(server: Client, args: Namespace) -> int:
     jobs = [job for some in lists for job in some[: args.count]]
     has_more = any(len(some) > args.count for some in lists)
     more = _MORE_MATCH if filter_ else _MORE
+    if args.state == SUCCEEDED:
+        more = _MORE_SUCCEEDED
     if args.json:
         for job in jobs:
             print(job_json(job, filter_))
@@ -98,6 +103,7 @@ def _list(server: Client, args: Namespace) -> int:
             print(more, file=sys.stderr)
     elif not jobs:
         print(f"No jobs of {queue_name(queue)} match.")
+        _mention_history(server, queue, args.state, filter_)
         explain_no_match(filter_)
     else:
         print(*job_table(Terminal(), jobs, queue.now, filter_), sep="\n")
@@ -106,6 +112,25 @@ def _list(server: Client, args: Namespace) -> int:
     if not (args.json or args.state or filter_):
         _mention_dead_letters(queue)
     return 0
+
+
+def _mention_history(
+    server: Client, queue: QueueGroup, state: str | None, filter_: Filter
+) -> None:
+    """After an empty list, say where a job that has succeeded may be."""
+    is_search = not state and filter_ and filter_.pattern is None
+    if state != SUCCEEDED and not is_search:
+        return
+    history = server.run(read_history(queue))
+    if history is None:
+        return
+    if is_search:
+        flags = {"task": filter_.task, "text": filter_.text}
+        given: dict[str, Any] = {name: value for name, value in flags.items() if value}
+        command = hint("jobs list", queue.key, queue.group, state=SUCCEEDED, **given)
+        print(f"Succeeded jobs were not searched: {command}")
+    if not (is_search and history.has_records):
+        print(history_note(history))
 
 
 def _mention_dead_letters(queue: QueueGroup) -> None:
@@ -145,8 +170,13 @@ def _scan(
     server: Client, queue: QueueGroup, state: str, filter_: Filter, count: int
 ) -> list[Job]:
     scan = QueueScan(queue.keys, queue.group, [state], filter_, count)
-    while not scan.is_done:
-        server.run(scan.step())
+    try:
+        while not scan.is_done:
+            server.run(scan.step())
+    except ReplyError as error:
+        if state == SUCCEEDED and is_too_old(error):
+            raise FatalError(NEEDS_UPGRADE) from None
+        raise
     return scan.jobs
 
 
@@ -191,20 +221,3 @@ def job_table(
         for row, where in zip(rows, found, strict=True):
             row.append(where)
     return terminal.table(columns, rows)
-
-
-def _show(server: Client, args: Namespace) -> int:
-    queue = named_queue(server, args)
-    job = named_job(server, queue, os.fsencode(args.id))
-    if args.json:
-        steps = server.run(read_steps(job.key, job.id, job.fields))
-        print(json_line(job, steps=steps))
-    elif queue.streams[queue.keys.index(job.key)].group_count:
-        args.key, args.group, args.id = job.key, queue.group, job.id
-        return show_entry(server, args)
-    else:  # Without a group there is no history.
-        state = Terminal().paint(job.state.capitalize(), BOLD)
-        print(f"{state}  {printable(job.id)}, {progress(job, queue.now)}\n")
-        for name, value in job.fields:
-            print(f"{printable(name)}  " + "\n  ".join(value_lines(value)))
-    return 0

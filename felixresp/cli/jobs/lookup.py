@@ -9,6 +9,7 @@ from felixresp.cli.admin.missing_queue import no_job
 from felixresp.cli.admin.queue_argument import add_queue, queue_name
 from felixresp.client.cancelling import UNFINISHED
 from felixresp.client.errors import FatalError
+from felixresp.client.round_trips import RoundTrips
 from felixresp.tools.display.escaping import printable
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.finding import AmbiguousID, find_job
@@ -25,13 +26,24 @@ def named_job(
     server: Client, queue: QueueGroup, id_: bytes, prefer: Collection[str] = UNFINISHED
 ) -> Job:
     """Return the job that a command line names, or raise FatalError."""
+    job = only_job(server, find_job(queue.keys, queue.group, id_, prefer), id_)
+    if job is None:
+        raise missing_job(server, queue, id_)
+    return job
+
+
+def only_job(server: Client, search: RoundTrips[Job | None], id_: bytes) -> Job | None:
+    """Run a search for an ID. Raises FatalError if that is ambiguous."""
     try:
-        job = server.run(find_job(queue.keys, queue.group, id_, prefer))
+        return server.run(search)
     except AmbiguousID as error:
         keys = ", ".join(printable(job.key) for job in error.jobs)
         msg = f"several partitions have a job {printable(id_)}; name one: {keys}"
         raise FatalError(msg) from None
-    if job is None:
-        msg = f"{queue_name(queue)} has no job {printable(id_)}; it may be finished"
-        raise no_job(server, msg, queue.key, id_)
-    return job
+
+
+def missing_job(
+    server: Client, queue: QueueGroup, id_: bytes, *notes: str
+) -> FatalError:
+    text = f"{queue_name(queue)} has no job {printable(id_)}; it may be finished"
+    return no_job(server, "\n".join([text, *notes]), queue.key, id_)

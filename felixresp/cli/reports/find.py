@@ -21,8 +21,10 @@ from felixresp.tools.display.escaping import (
     reason_text,
     value_lines,
 )
+from felixresp.tools.display.history import history_note
 from felixresp.tools.display.jobs import content, progress
 from felixresp.tools.queries.connection import Client
+from felixresp.tools.queries.history import history_without
 from felixresp.tools.queries.reports.databases import (
     other_databases,
 )
@@ -65,6 +67,8 @@ def _run(server: Client, args: Namespace) -> int:
     else:
         elsewhere = database_lines(others, "find", os.fsencode(args.id))
         print(*_lines(Terminal(), search), *elsewhere, sep="\n")
+        if note := history_note(server.run(history_without(search))):
+            print(f"\n{note}")
     return 0 if is_found else 1
 
 

@@ -78,9 +78,10 @@ def progress(job: Job, now: int) -> str:
         return f"next check {due(job.until, now)}"
     if job.state in ("running", "cancelling"):
         return f"for {age(now - job.since)} on {printable(job.consumer)}"
-    if job.state == "dead" and job.since:
+    if job.state in ("dead", "succeeded") and job.since:
+        ended = "failed" if job.state == "dead" else "finished"
         worker = f" on {printable(job.consumer)}" if job.consumer else ""
-        return f"failed {timestamp(job.since, now)}{worker}, attempt {job.attempts}"
+        return f"{ended} {timestamp(job.since, now)}{worker}, attempt {job.attempts}"
     time = entry_time(job.id, now)
     return f"enqueued {time}" if time != printable(job.id) else "time unknown"
 

@@ -13,7 +13,8 @@ from felixresp.tools.queries.reports.workers import QUEUES_MAX, Roster
 
 NOT_FOUND = (
     "The job may have finished without a result, or its result may have expired. Jobs"
-    " and results that your user may not read are not searched."
+    " and results that your user may not read are not searched. A task queue keeps its"
+    ' latest succeeded jobs only with app.configure_queue("NAME", history=100_000).'
 )
 _STATUSES = {"SUCCESSFUL": "Succeeded", "SUCCESS": "Succeeded", "FAILURE": "Failed"}
 _QUEUES = 3

@@ -12,6 +12,7 @@ from felixresp.job_format import job_id_at, job_id_of
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 STATES = "running", "cancelling", "retrying", "suspended", "waiting", "scheduled"
+SUCCEEDED = "succeeded"  # Only in a history, which no change reads.
 Fields = Sequence[tuple[bytes, bytes]]
 
 

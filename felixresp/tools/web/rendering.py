@@ -22,6 +22,7 @@ from felixresp.tools.display import (
     task_stats,
 )
 from felixresp.tools.display.hints import hint, redis_hint
+from felixresp.tools.display.history import history_note
 from felixresp.tools.display.lists import element_line
 from felixresp.tools.display.matches import HOW_STORED, match_of
 from felixresp.tools.display.task_calls import task_call
@@ -80,6 +81,7 @@ class Rendering:
             "list_finding": diagnosis.list_finding,
             "limit_notes": scheduling.limit_notes,
             "stream_badge": diagnosis.stream_badge,
+            "history_note": history_note,
             "how_stored": HOW_STORED,
             "back_value": back_value,
             "match_of": match_of,

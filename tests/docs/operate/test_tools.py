@@ -56,6 +56,14 @@ def shop(server):
         yield Shop(client, server.url)
 
 
+def test_succeeded_jobs(shop, shell):
+    shop.queue("mail")
+    finish = "XJOB FINISH mail workers {mail}:felixresp-history 10"
+    shop.ask(finish, shop.start("ida"), "null", "")
+
+    shell.check(COMMANDS, "List succeeded jobs")
+
+
 def test_looking_at_a_queue(shop, shell):
     shop.every_state()
     shop.redis.set("{mail}:result:order-16", '{"status":"SUCCESSFUL","return_value":7}')

@@ -9,6 +9,7 @@ import signal
 import pytest
 from redis import ResponseError
 
+from felixresp.job_format import HISTORY_NAME, side_key_bytes
 from tests.router.fanout.conftest import SHARDS, keys_of_all
 from tests.support.waiting import until
 from tests.support.wire import named
@@ -40,6 +41,21 @@ def test_the_tools_cover_all_shards(tool):
     assert (worker["running"], worker["queues"], len(worker["jobs"])) == (4, names, 2)
     assert [json.loads(line)["key"] for line in schedules] == names
     assert tool("reports.cron", "run", names[-1], "c", "--yes")[0] == 0
+
+
+@pytest.mark.slow
+def test_succeeded_jobs_are_found_on_all_shards(client, tool):
+    for key in KEYS:
+        entry = client.call("XADD", key, "*", "task", "t", "id", "order-18")
+        client.call("XPOLL", key, "g", "w")
+        history = side_key_bytes(key, HISTORY_NAME)
+        client.call("XJOB", "FINISH", key, "g", history, 10, entry, "7", "")
+        client.call("XDEL", key, entry)
+
+    jobs = json.loads(tool("reports.find", "order-18", "--json")[1])["jobs"]
+
+    states = {one["key"].encode(): one["job"]["state"] for one in jobs}
+    assert states == dict.fromkeys(KEYS, "succeeded")
 
 
 def test_the_other_databases_are_those_of_all_shards(client):

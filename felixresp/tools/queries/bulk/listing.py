@@ -6,13 +6,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from felixresp.client.reply_maps import read_map
+from felixresp.client.reply_maps import named, read_map
 from felixresp.client.round_trips import RoundTrips
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.bulk.scan_page import scan_page
-from felixresp.tools.queries.jobs import Job
+from felixresp.tools.queries.jobs import SUCCEEDED, Job
 
 _COUNT_MAX = 1000
+_ID_MAX = 2**128 - 1
 _DUE_SHIFT = 136  # A cursor of the scheduled jobs begins with a due time.
 
 
@@ -21,12 +22,22 @@ class _Ranked(NamedTuple):
     job: Job
 
 
+def history_rank(record_id: bytes) -> int:
+    """Return the cursor at which a scan of succeeded jobs begins with this record."""
+    return _ID_MAX - _as_number(record_id)
+
+
+def _as_number(id_: bytes) -> int:
+    ms, _, sequence = id_.partition(b"-")
+    return int(ms) << 64 | int(sequence)
+
+
 class QueueScan:
     """Lists about ``count`` jobs of these states, one state after the other. Run
     ``step()`` until ``is_done``.
 
     The streams are merged by ID, or by due time. With a filter they follow one another
-    instead, as each may be searched for long.
+    instead, as each may be searched for long. Succeeded jobs are always merged.
     """
 
     def __init__(
@@ -44,6 +55,7 @@ class QueueScan:
         self._group = group
         self._filter = filter_
         self._count = count
+        self._is_merged = not filter_ or SUCCEEDED in states
         state, position, *stream = (cursor or f"{states[0]}-0").split("-")
         self._states = states[states.index(state) :]
         self._cursors: dict[int, int] = {}  # By the index of each unfinished stream.
@@ -64,7 +76,7 @@ class QueueScan:
         return not self._states or len(self.jobs) >= self._count
 
     def step(self) -> RoundTrips[None]:
-        shares = 1 if self._filter else len(self._cursors)
+        shares = len(self._cursors) if self._is_merged else 1
         count = min(max((self._count - len(self.jobs)) // shares, 1), _COUNT_MAX)
         key = self._keys[self._next]
         cursor = f"{self._cursors[self._next]:x}"
@@ -77,8 +89,9 @@ class QueueScan:
         index = self._next
         for row in rows:
             job = replace(read_map(Job, row), key=self._keys[index])
-            ms, _, sequence = job.id.partition(b"-")
-            position = job.until if self._shift else int(ms) << 64 | int(sequence)
+            position = job.until if self._shift else _as_number(job.id)
+            if job.state == SUCCEEDED:
+                position = history_rank(named(row)["record"])
             self._ahead.append(_Ranked(self._rank(index, position), job))
         self._cursors[index] = int(cursor, 16)
         if not self._cursors[index]:
@@ -104,7 +117,7 @@ class QueueScan:
         shift = self._shift = _DUE_SHIFT if is_by_due else 0
         self._next = first
         self._cursors = dict.fromkeys(range(first, len(self._keys)), 0)
-        if not self._filter:
+        if self._is_merged:
             for index in range(len(self._keys)):
                 position = cursor >> shift
                 if index < first:  # It wins a tie, so it is past this position.
@@ -116,4 +129,4 @@ class QueueScan:
         return self._rank(index, self._cursors[index] >> self._shift)
 
     def _rank(self, index: int, position: int) -> tuple[int, int]:
-        return (index, position) if self._filter else (position, index)
+        return (position, index) if self._is_merged else (index, position)

@@ -124,9 +124,9 @@ class JobSearch:
         A random ID belongs to one job. The first pass finds all of an entry ID.
         """
         if _RANDOM_ID.fullmatch(self._id):
-            return bool(self._jobs) or any(
-                result.status in _FINAL for result in self.results
-            )
+            is_final = any(result.status in _FINAL for result in self.results)
+            # The first pass may still find the record that goes with the result.
+            return bool(self._jobs) or (is_final and self._pass > 0)
         is_looked_up = self._pass > 0 and not self.shards_down
         has_any = self._jobs or self._results
         return bool(is_looked_up and has_any and _ENTRY_ID.fullmatch(self._id))

@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named, read_map
+from felixresp.client.shards import ShardDown
 from felixresp.job_format import queue_of
 from felixresp.tools.display.escaping import whole_characters
 from felixresp.tools.display.explanations import entry_state, long_reasons
+from felixresp.tools.display.history import history_note, record_fields, record_summary
 from felixresp.tools.display.steps import unreadable
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.details import Attempt, Description, EntryStory, Letter
+from felixresp.tools.queries.finding import AmbiguousID
+from felixresp.tools.queries.history import find_record, read_history
+from felixresp.tools.queries.jobs import SUCCEEDED
 from felixresp.tools.queries.overview import exactly, read_overview
+from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.steps import read_steps
-from felixresp.tools.web.pages.jobs import named_job, view_queue
+from felixresp.tools.web.pages.jobs import ambiguous, named_job, view_queue
 from felixresp.tools.web.visit import Message, Page, Redirect, Visit
 from felixresp.tools.web.way_back import given_back, way_back
 from felixresp.tools.web.widgets.field_values import Value, read_value
@@ -44,6 +51,14 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
         if not str(error).startswith(("NOGROUP", "Invalid stream ID")):
             raise
         return await _find_entry(visit, error)
+    history = None
+    if story.state in ("finished", "absent"):
+        with suppress(ShardDown):  # That of another partition.
+            found = await visit.queue(ReplyError)
+            keys = [target[0]] if story.present else found.keys
+            if page := await _record(visit, found, keys):
+                return page
+            history = await visit.session.server.run(read_history(found))
     group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
     letter = await _letter(visit, target, id_) if story.state == "dead" else None
     attempts_max = int(group.settings.get("max-attempts", 0))
@@ -62,6 +77,7 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
         "story": story,
         "label": label,
         "why": why,
+        "history": history,
         "buttons": _buttons(
             story, [*group.allowed, *group.allowed_on_jobs, *group.allowed_on_many_jobs]
         ),
@@ -73,17 +89,47 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
     return Page("jobs/entry.html", context, now)
 
 
-async def _find_entry(visit: Visit, error: ReplyError) -> Redirect | Message:
+async def _find_entry(visit: Visit, error: ReplyError) -> Page | Redirect | Message:
     """Redirect a link that has a queue's name, a job's own ID, or no group."""
     queue = await view_queue(visit)
     job = await named_job(visit, queue) if queue.name is not None else None
     if job is None:
+        if page := await _record(visit, queue.found, queue.keys):
+            return page
         if len(queue.keys) == 1 and str(error).startswith("NOGROUP"):
             raise error
-        return Message(404, "No such job", "It is finished, or was cancelled.")
+        note = history_note(await visit.session.server.run(read_history(queue.found)))
+        return Message(404, "No such job", f"It is finished, or was cancelled. {note}")
     if isinstance(job, Message):
         return job
     return Redirect("entry", {"key": job.key, "group": queue.name, "id": job.id})
+
+
+async def _record(
+    visit: Visit, queue: QueueGroup, keys: Sequence[bytes]
+) -> Page | Message | None:
+    """Return the page of a succeeded job. A list's link tells when that was."""
+    trips = find_record(keys, queue.group, visit.name("id"), visit.number("at"))
+    try:
+        job = await visit.session.server.run(trips)
+    except AmbiguousID as error:
+        return ambiguous(error)
+    if job is None:
+        return None
+    tab: dict[str, bytes | str] = {
+        "key": queue_of(job.key),
+        "group": queue.group,
+        "state": SUCCEEDED,
+    }
+    context = {
+        "job": job,
+        "queue": queue_of(job.key),
+        "name": queue.group,
+        "origin": way_back(visit, "jobs", tab),
+        "summary": record_summary(job, queue.now),
+        "fields": record_fields(job, queue.now),
+    }
+    return Page("jobs/record.html", context, queue.now)
 
 
 async def _has_tickets(visit: Visit, key: bytes) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from felixresp.clock import seconds
 from felixresp.tools.display import reports
+from felixresp.tools.queries.history import history_without
 from felixresp.tools.queries.reports.search import ID_BYTES, JobSearch
 from felixresp.tools.web.visit import Message, Page, Visit
 
@@ -29,6 +30,7 @@ async def search(visit: Visit) -> Page | Message:
         "search": text,
         "key": key,
         "found": found,
+        "history": await visit.session.server.run(history_without(found)),
         "is_first": not cursor,
     }
     return Page("reports/search.html", context, found.now)
