@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from felixresp.engine.groups.group import Group
-from felixresp.engine.ids import EntryID, format_id
-from felixresp.engine.streams.nodes import decode_fields
+from felixresp.engine.groups.lanes.fields import value_of
+from felixresp.engine.ids import EntryID, digits_of, format_id
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim, trim
 from felixresp.job_format import HISTORY_NAME, RECORD_VALUE_BYTES
@@ -38,17 +38,15 @@ def record_of(
     entry = group.stream.entry(id_)
     if entry is None:
         return None
-    words, entry_id = decode_fields(entry), format_id(id_)
-    # Backwards, since the first field of a name counts.
-    fields = {words[at]: words[at + 1] for at in range(len(words) - 2, -1, -2)}
-    own_id = fields.get(b"id") or fields.get(b"id_prefix", b"") + entry_id
+    entry_id = format_id(id_)
+    own_id = value_of(entry, b"id") or value_of(entry, b"id_prefix") + entry_id
     attempts, first_ms = _attempts_and_first_delivery(group, id_)
-    values = [(name, fields.get(name, b"")) for name in _COPIED]
+    values = [(name, value_of(entry, name)) for name in _COPIED]
     values += [
         (b"id", own_id),
         (b"entry", entry_id),
-        (b"attempts", b"%d" % attempts),
-        (b"delivered", b"%d" % (first_ms + to_wall_ms) if first_ms else b""),
+        (b"attempts", digits_of(attempts)),
+        (b"delivered", digits_of(first_ms + to_wall_ms) if first_ms else b""),
         (b"result", result),
         (b"steps", steps),
     ]
