@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 from argparse import Namespace
+from collections.abc import Sequence
+from dataclasses import replace
 
 from felixresp.cli.admin.entry import field_lines, show_entry
 from felixresp.cli.admin.queue_argument import named_queue
@@ -30,13 +32,20 @@ def show(server: Client, args: Namespace) -> int:
     job = only_job(server, find_job(queue.keys, queue.group, id_), id_)
     if job is None:
         job = _record_or_error(server, queue, id_, as_json=args.json)
-    elif job.state == "finished":
+    elif job.state == "finished":  # Its entry is deleted a moment later.
         job = server.run(find_record([job.key], queue.group, job.id)) or job
+    ended = Located("")
+    if job.state == "finished" and queue.is_of_tasks:
+        ended = _stored_result(server, [job.key], job.own_id)
     if job.state == SUCCEEDED:
         _print_record(job, queue, as_json=args.json)
     elif args.json:
         steps = server.run(read_steps(job.key, job.id, job.fields))
-        print(json_line(job, steps=steps))
+        state = ended.state if ended.result else job.state
+        print(json_line(replace(job, state=state), steps=steps))
+    elif ended.result:
+        _print_result(ended, id_, as_json=False)
+        print("", *field_lines(Terminal(), job.fields), sep="\n")
     elif queue.streams[queue.keys.index(job.key)].group_count:
         args.key, args.group, args.id = job.key, queue.group, job.id
         return show_entry(server, args)
@@ -53,10 +62,7 @@ def _record_or_error(
 ) -> Job:
     """Return the record of a job that has left its queue. Without one, print its result
     and raise FatalError all the same: scripts poll for that exit status."""
-    try:
-        found = server.run(by_result(as_text(list(queue.keys)), as_text(id_)))
-    except ReplyError:  # The user may not read results.
-        found = Located("")
+    found = _stored_result(server, queue.keys, id_)
     notes = ["Its state is unknown."] if found.state == "unknown" else []
     # With any other result, a record is that of an earlier job with this ID.
     if found.state == SUCCEEDED or not found.result:
@@ -66,6 +72,13 @@ def _record_or_error(
     if found.result:
         _print_result(found, id_, as_json=as_json)
     raise missing_job(server, queue, id_, *filter(None, notes))
+
+
+def _stored_result(server: Client, keys: Sequence[bytes], own_id: bytes) -> Located:
+    try:
+        return server.run(by_result(as_text(list(keys)), as_text(own_id)))
+    except ReplyError:  # The user may not read results.
+        return Located("")
 
 
 def _print_record(job: Job, queue: QueueGroup, *, as_json: bool) -> None:

@@ -14,6 +14,7 @@ from felixresp.tasks import current_job
 from felixresp.tasks.execution import Delivery
 from felixresp.tasks.job.locator import scheduled_jobs
 from felixresp.tasks.message import new_job_id
+from tests.support.waiting import until
 
 HOUR = timedelta(hours=1)
 
@@ -69,6 +70,8 @@ def test_a_workflow_until_its_result_expires(app, client, worker, state, partiti
     assert state(job) == "suspended"
     job.signal("paid", 1)
     worker.run_until_empty()
+    assert state(job) == "succeeded"
+    until(lambda: not any(map(client.xlen, order.queue.streams)))
     assert state(job) == "succeeded"
     client.delete(*client.keys(f"*{job.id}"))
     assert state(job) == "unknown"
