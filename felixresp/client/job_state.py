@@ -66,21 +66,23 @@ def search_queue(
 def scan_for(
     job_id: str, stream: str, group: str, part: str, cursor: str, count: int = 100
 ) -> RoundTrips[tuple[str, list[Located]]]:
-    """Send one XJOB SCAN. Return the next cursor, and the jobs with this own ID.
-
-    The server stops after ``count`` jobs that have the ID anywhere in their fields.
-    """
-    (reply,) = yield [
-        ("XJOB", "SCAN", stream, group, part, cursor, "TEXT", job_id, "COUNT", count)
-    ]
+    """Send one XJOB SCAN. Return the next cursor, and the jobs with this own ID."""
+    scan = "XJOB", "SCAN", stream, group, part, cursor, "COUNT", count
+    (reply,) = yield [(*scan, "ID", job_id)]
+    if _is_too_old(reply):  # Before 0.7.0.
+        (reply,) = yield [(*scan, "TEXT", job_id)]
     if isinstance(reply, Exception):
-        is_too_old = part in NEWER_STATES and str(reply) == "syntax error"
-        if is_too_old or str(reply).startswith("NOGROUP"):
+        lacks_state = part in NEWER_STATES and _is_too_old(reply)
+        if lacks_state or str(reply).startswith("NOGROUP"):
             return "0", []
         raise reply
     next_cursor, rows, *_ = reply
     jobs = (located(stream, fields_of(row), job_id) for row in rows)
     return next_cursor, [job for job in jobs if job]
+
+
+def _is_too_old(reply: object) -> bool:
+    return isinstance(reply, Exception) and str(reply) == "syntax error"
 
 
 def located(stream: str, row: dict[str, Any], job_id: str) -> Located | None:

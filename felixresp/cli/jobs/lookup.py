@@ -43,7 +43,8 @@ def only_job(server: Client, search: RoundTrips[Job | None], id_: bytes) -> Job 
 
 
 def missing_job(
-    server: Client, queue: QueueGroup, id_: bytes, *notes: str
+    server: Client, queue: QueueGroup, id_: bytes, *notes: str, has_ended: bool = False
 ) -> FatalError:
-    text = f"{queue_name(queue)} has no job {printable(id_)}; it may be finished"
+    why = "only its result is left" if has_ended else "it may be finished"
+    text = f"{queue_name(queue)} has no job {printable(id_)}; {why}"
     return no_job(server, "\n".join([text, *notes]), queue.key, id_)

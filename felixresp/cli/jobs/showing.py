@@ -71,7 +71,9 @@ def _record_or_error(
         notes.append(history_note(server.run(read_history(queue))))
     if found.result:
         _print_result(found, id_, as_json=as_json)
-    raise missing_job(server, queue, id_, *filter(None, notes))
+    raise missing_job(
+        server, queue, id_, *filter(None, notes), has_ended=bool(found.result)
+    )
 
 
 def _stored_result(server: Client, keys: Sequence[bytes], own_id: bytes) -> Located:

@@ -23,7 +23,6 @@ from felixresp.commands.groups.xjob_batch import Batch
 from felixresp.commands.groups.xjob_history import (
     SUCCEEDED,
     ScanHistory,
-    ScanHistoryForID,
     history_of,
     may_read_history,
     record_row,
@@ -231,10 +230,10 @@ def _scanner(args: Args) -> tuple[Scan, bytes]:
         option = args.token()
         if option == b"COUNT":
             count = read_count(args)
-        elif option == b"TEXT" and kind is not ScanHistoryForID:
+        elif option == b"TEXT" and not filter_.is_id:
             filter_ = filter_._replace(text=args.bytes())
-        elif option == b"ID" and kind is ScanHistory and not filter_.text:
-            filter_, kind = filter_._replace(text=args.bytes()), ScanHistoryForID
+        elif option == b"ID" and not filter_.text:
+            filter_ = filter_._replace(text=args.bytes(), is_id=True)
         elif option == b"TASK":
             filter_ = filter_._replace(task=args.bytes())
         elif option == b"PATTERN":

@@ -10,7 +10,7 @@ from felixresp.commands.groups.xjob_scan import Job, Scan
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import value_of
 from felixresp.engine.ids import MAX_ID, InvalidID, format_id, parse_id
-from felixresp.engine.streams.nodes import Node, decode_fields
+from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
 from felixresp.job_format import HISTORY_NAME, RECORD_VALUE_BYTES, side_key_bytes
 from felixresp.protocol.reply import Map, Reply
@@ -47,23 +47,13 @@ class ScanHistory(Scan):
     def _takes(self, record: bytes) -> bool:
         if not self._matches(record):
             return False
+        if self._is_id:
+            return True
         self.work += len(_SEARCHED) * len(record)
         return any(self._text in value_of(record, name) for name in _SEARCHED)
 
-
-class ScanHistoryForID(ScanHistory):
-    """The records whose own ID or entry ID is the filter's text."""
-
-    def _may_have_text(self, stream: Stream, node: Node) -> bool:
-        if not super()._may_have_text(stream, node):
-            return False
-        # A short ID, such as an order's number, is part of some value in every node.
-        return node.payload is None or b"\n%b\r" % self._text in node.payload
-
-    def _takes(self, record: bytes) -> bool:
-        if not self._matches(record):
-            return False
-        return self._text in (value_of(record, b"id"), value_of(record, b"entry"))
+    def _has_id(self, entry: bytes) -> bool:
+        return super()._has_id(entry) or self._text == value_of(entry, b"entry")
 
 
 def history_of(ctx: Context, key: bytes) -> Stream | None:

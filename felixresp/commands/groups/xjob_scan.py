@@ -53,6 +53,7 @@ class Filter(NamedTuple):
     task: bytes | None = None
     pattern: bytes | None = None  # The pattern of the reason, or its ID.
     reasons: bool = False  # Whether it reads them in every state.
+    is_id: bool = False  # The text is the whole value of an ID field.
 
 
 def task_of(entry: bytes) -> bytes:
@@ -74,7 +75,9 @@ class Scan:
         self.work = 0
         self.wanted = count  # Jobs still to be found.
         self._state = state
-        self._text, self._task, self._pattern, reasons = filter_
+        self._text, self._task, self._pattern, reasons, self._is_id = filter_
+        # A short ID, such as an order's number, is part of some value in every node.
+        self._in_payload = b"\n%b\r" % self._text if self._is_id else self._text
         self._reads_reasons = reasons or state in (RETRYING, SUSPENDED, DEAD)
         self._has_pattern: dict[bytes, bool] = {}  # By reason.
         self._next_pending = -1  # Kept, as finding it may pass over many ended IDs.
@@ -157,7 +160,7 @@ class Scan:
         if not node.resident:
             raise NotResident(stream, [node])
         self.work += _NODE_COST + node.listpack_bytes
-        return node.payload is None or self._text in node.payload
+        return node.payload is None or self._in_payload in node.payload
 
     def _matches(self, entry: bytes, reason: bytes = b"") -> bool:
         self.work += _ENTRY_COST + len(reason)
@@ -169,12 +172,17 @@ class Scan:
             self._has_pattern[reason] = self._pattern in (pattern, pattern_id(pattern))
         if not self._has_pattern.get(reason, True):
             return False
+        if self._is_id:
+            return self._in_payload in entry and self._has_id(entry)
         if self._text in reason:
             return True
         # The raw entry also has its ID and lengths.
         return self._text in entry and any(
             self._text in string for string in decode_fields(entry)
         )
+
+    def _has_id(self, entry: bytes) -> bool:
+        return self._text == value_of(entry, b"id")
 
     def _leave(self, node: Node, jobs: Sequence[Job]) -> Sequence[Job]:
         """Move past the node, or past the last of its jobs that are wanted."""

@@ -25,7 +25,7 @@ from felixresp.commands.error_texts import INVALID_CURSOR, SYNTAX, CommandError
 from felixresp.commands.groups.xjob import job_row
 from felixresp.commands.groups.xjob_history import (
     SUCCEEDED,
-    ScanHistoryForID,
+    ScanHistory,
     history_of,
     may_read_history,
     record_row,
@@ -186,7 +186,7 @@ class _Search:
             return None
         low, high = self._window()
         rank = max(rank, MAX_ID - high)
-        scan = ScanHistoryForID(rank, SUCCEEDED, Filter(self._id), _ROWS)
+        scan = ScanHistory(rank, SUCCEEDED, Filter(self._id, is_id=True), _ROWS)
         for record in self._loaded(partial(scan.advance, history, None, rank)):
             row = record_row(record)
             self._jobs.append(Map(((b"key", key), (b"group", name), (b"job", row))))

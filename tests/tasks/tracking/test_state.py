@@ -112,6 +112,15 @@ def test_a_chosen_id_that_is_used_again(client, echo, worker, state):
     assert state(echo.get_result("order-17")) == "waiting"
 
 
+@pytest.mark.parametrize("job_id", ["1", ""])
+def test_a_short_id_does_not_page_through_the_backlog(app, client, echo, job_id):
+    app.enqueue_many(echo.prepare("1") for _ in range(300))
+    client.config_resetstat()
+
+    assert echo.get_result(job_id).state() == "unknown"
+    assert client.info("commandstats")["cmdstat_xjob|scan"]["calls"] == 3
+
+
 def test_a_job_in_another_queue(app, echo):
     app.configure_queue("other")
     job = echo.using(queue="other").enqueue()

@@ -79,7 +79,7 @@ def test_a_scan_returns_each_record_once_while_the_history_changes(redis, count)
         "SUCCEEDED 0 JUSTID",
         "SUCCEEDED 0 SUMMARY",
         "SUCCEEDED 0 ID a TEXT b",
-        "ALL 0 ID a",
+        "ALL 0 ID a TEXT b",
     ],
 )
 def test_options_that_do_not_apply_are_refused(redis, words):
@@ -207,7 +207,7 @@ def test_a_result_tells_the_state_but_the_command_fails(
 
     text = call("jobs show mail own", status=1)
     assert text.startswith(f"{state.capitalize()}  own of mail\n{shown}")
-    assert "has no job own; it may be finished" in text
+    assert "has no job own; only its result is left" in text
     line = call("jobs show mail own --json", status=1).splitlines()[0]
     assert json.loads(line) == {"state": state, "key": "mail", "result": result}
 
