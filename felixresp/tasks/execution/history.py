@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from felixresp.tasks.execution.run import Run
 
 _SENT_MAX = RECORD_VALUE_BYTES + 1  # By the one more, the server knows a cut value.
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 class Record(NamedTuple):
@@ -32,14 +33,19 @@ def record_of(run: Run, value: object, result: str) -> Record | None:
     length_max = run.app.history_lengths.get(run.delivery.queue)
     if not length_max:
         return None
-    assert run.task is not None
     if not result:
-        with suppress(Exception):  # Without a history, the job would have succeeded.
-            result = run.task.codec.encode_result(value)
+        # Not the task's codec, which would run an iterator that was ignored before.
+        with suppress(Exception):
+            result = _plain_json(value)
     steps = ""
     if names := run.steps.names():
-        steps = json.dumps(names[:_SENT_MAX], ensure_ascii=False, separators=(",", ":"))
+        steps = _plain_json(names[:_SENT_MAX])
     return Record(length_max, _start_of_value(result), steps[:_SENT_MAX])
+
+
+def _plain_json(value: object) -> str:
+    # A lone surrogate could not be sent.
+    return _ENCODER.encode(value).encode("utf-8", "backslashreplace").decode()
 
 
 def _start_of_value(result: str) -> str:

@@ -14,6 +14,7 @@ from felixresp.job_format import FINISH_JOBS_MAX, result_key, successful_result
 from felixresp.tasks import current_job
 from felixresp.tasks.execution import Settlement
 from felixresp.tasks.execution.history import Record
+from felixresp.tasks.worker.claims.history_gaps import HistoryGaps
 from tests.tasks.tracking.conftest import full_memory, records
 from tests.tasks.worker.test_settlements import all_settled, holding
 
@@ -80,12 +81,25 @@ def test_long_values_are_cut(client, echo, worker):
     assert len(job.result(0)) == 5000
 
 
-@pytest.mark.parametrize(("value", "result"), [(7, "7"), (object(), None)])
+@pytest.mark.parametrize(
+    ("value", "result"),
+    [(7, "7"), ("\ud800", r'"\ud800"'), (object(), None)],
+    ids=["number", "surrogate", "object"],
+)
 def test_a_task_without_results_may_return_anything(app, client, worker, value, result):
     app.task(name="any", result_ttl=0)(lambda: value).enqueue()
 
     assert [one.outcome for one in worker.run_until_empty()] == ["done"]
     assert [one.get("result") for one in records(client)] == [result]
+
+
+def test_an_ignored_iterator_is_not_consumed(app, worker):
+    numbers = (number for number in [1, 2])
+    app.task(name="any", result_ttl=0)(lambda: [numbers]).enqueue()
+
+    worker.run_until_empty()
+
+    assert list(numbers) == [1, 2]
 
 
 @pytest.mark.parametrize("length", [True, -1, "7d", 1.5, 2**63])
@@ -143,6 +157,18 @@ def test_result_and_ack_go_without_a_refused_record(
     assert client.type("{default}:felixresp-history") != "stream"
     assert len(caplog.messages) == 2
     assert re.findall(rf"lacks (\d) .*{cause}", caplog.text) == ["2", "4"]
+
+
+def test_a_new_cause_of_a_gap_is_logged_at_once(caplog):
+    async def main():
+        gaps = HistoryGaps("mail")
+        for count, cause in enumerate("aaabb", 1):
+            gaps.add(count, cause)
+
+    asyncio.run(main())
+
+    logged = re.findall(r"lacks (\d) .*: (.)", caplog.text)
+    assert logged == [("1", "a"), ("5", "a"), ("4", "b")]
 
 
 def test_more_jobs_than_one_command_takes(app, client):

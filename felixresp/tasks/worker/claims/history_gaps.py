@@ -1,4 +1,4 @@
-"""Log the records that the server has refused, in at most one line a minute."""
+"""Log the records that the server has refused, once a minute while the cause lasts."""
 
 from __future__ import annotations
 
@@ -15,12 +15,16 @@ class HistoryGaps:
         self._stream = stream
         self._unlogged = 0
         self._refusal = ""
-        self._is_quiet = False
+        self._pause: asyncio.TimerHandle | None = None
 
     def add(self, count: int, refusal: str) -> None:
+        if self._pause and refusal != self._refusal:
+            self._pause.cancel()
+            self._pause = None
+            self.flush()
         self._unlogged += count
         self._refusal = refusal
-        if not self._is_quiet:
+        if not self._pause:
             self._log_and_pause()
 
     def flush(self) -> None:
@@ -29,7 +33,8 @@ class HistoryGaps:
             self._unlogged = 0
 
     def _log_and_pause(self) -> None:
-        self._is_quiet = self._unlogged > 0
-        if self._is_quiet:
+        self._pause = None
+        if self._unlogged:
             self.flush()
-            asyncio.get_running_loop().call_later(_QUIET_S, self._log_and_pause)
+            loop = asyncio.get_running_loop()
+            self._pause = loop.call_later(_QUIET_S, self._log_and_pause)
