@@ -99,6 +99,8 @@ CALLS = {
     "enqueue_many": lambda task, _: (task.app, [task.prepare(1)]),
     "set_up": lambda task, _: (task.app, task.queue.name),
     "get_result": lambda task, job: (task, job.id),
+    "find": lambda task, _: (task, "order"),
+    "state": lambda _, job: (job,),
     "refresh": lambda _, job: (job,),
     "signal": lambda _, job: (job, "paid"),
     "cancel": lambda _, job: (job,),

@@ -336,7 +336,7 @@ class Job(Generic[R_co]):
         self.refresh()
         if self.is_finished or state not in _NO_MORE_RUNS:
             return
-        ended = "is a dead letter" if state == "dead" else "has ended"
+        ended = "is a dead letter" if state == "dead" else "has ended or was deleted"
         msg = (
             f"job {self.id} {ended}, and its result is gone: {self.task.name} has a"
             f" result_ttl of {self.task.result_ttl:g} s; make that as long as once_for"

@@ -6,6 +6,7 @@ The name is a key beside the job's stream, which XADDONCE stores with the job.
 from __future__ import annotations
 
 import math
+from datetime import UTC, datetime
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -23,12 +24,14 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-ONCE_FOR_S = 86_400
+_ONCE_FOR_S = 86_400
 _NAME_MAX = 1000
 
 
 def checked_name(name: object) -> str:
     """Return a name as text. As text, True or None would be one name for all jobs."""
+    if isinstance(name, bytes):
+        name = name.decode("utf-8", "surrogateescape")
     if name is None or isinstance(name, bool) or not 0 < len(str(name)) <= _NAME_MAX:
         msg = f"the name for once is {name!r:.100}: pass 1 to {_NAME_MAX} characters"
         raise ValueError(msg)
@@ -51,12 +54,22 @@ def check_options(task: Task[..., Any]) -> None:
     raise ValueError(msg)
 
 
+def check_delay(task: Task[..., Any]) -> None:
+    """Raise ValueError if the default ``once_for`` would end before the job is due."""
+    delay = task.run_after
+    if isinstance(delay, datetime):
+        delay = delay - datetime.now(UTC)
+    if delay and task.once_for is None and delay.total_seconds() > _ONCE_FOR_S:
+        msg = "once lasts a day, and run_after is later: pass a longer once_for"
+        raise ValueError(msg)
+
+
 def add_command(stream: str, call: Call[Any], xadd_words: Command) -> Command:
     """Return the XADDONCE for a job. ``xadd_words`` would follow the key of XADD."""
     message = call.message
     key = _name_key(stream, message.task, message.once)
     note = f"{message.id} scheduled" if message.run_after else message.id
-    ttl_ms = math.ceil(call.task.once_for * 1000)
+    ttl_ms = math.ceil((call.task.once_for or _ONCE_FOR_S) * 1000)
     return "XADDONCE", stream, key, ttl_ms, note, *xadd_words
 
 

@@ -166,7 +166,7 @@ def test_all_of_a_message_survives_the_row(shop, app, client):
     (entry,) = entries(client, "mail")
     assert Message.read("mail", "", entry) == call.message
     empty = {one.name for one in fields(Message) if not getattr(call.message, one.name)}
-    assert empty == {"due_at", "parent"}  # No cron job or child is ever a row.
+    assert empty == {"due_at", "parent", "once"}  # No job with these is ever a row.
     InlineWorker(app).run_until_empty()
     assert job.result(0) == ["name", f"{TEXT}\0"]
 

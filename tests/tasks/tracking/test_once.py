@@ -6,7 +6,7 @@ import asyncio
 import re
 import sqlite3
 from contextlib import closing
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import redis
@@ -51,6 +51,7 @@ def test_each_task_and_name_has_its_own_job(app, echo):
 
     assert len({job.id for job in jobs}) == 10
     assert other.find(0).id == jobs[-1].id
+    assert echo.find(b"a").id == jobs[0].id
     assert echo.find("c") is None
 
 
@@ -176,6 +177,14 @@ def test_options_that_cannot_keep_the_promise(app, echo):
     with pytest.raises(ValueError, match="once"):
         app.cron("@hourly")(named)
     assert named.using(key="a", queue="default").enqueue().id == named.enqueue().id
+
+
+def test_a_long_delay_needs_a_longer_name(echo):
+    for run_after in 25 * HOUR, datetime.now(UTC) + 25 * HOUR:
+        later = echo.using(once="a", run_after=run_after)
+        with pytest.raises(ValueError, match="once_for"):
+            later.enqueue()
+        assert later.using(once_for=48 * HOUR).enqueue().state() == "scheduled"
 
 
 def test_a_child_has_no_name(app, echo, worker):
