@@ -167,8 +167,7 @@ class Job(Generic[R_co]):
 
         Examples:
             ```pycon
-            >>> job = add.using(run_after=timedelta(hours=1)).enqueue(2, 3)
-            >>> job.state()
+            >>> add.using(run_after=timedelta(hours=1)).enqueue(2, 3).state()
             'scheduled'
             ```
         """
