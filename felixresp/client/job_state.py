@@ -16,7 +16,7 @@ from felixresp.job_format import job_id_of, result_key, status_of
 
 # In this order, a job that comes due or is cancelled during a search is not missed.
 EVERYWHERE = "scheduled", "all", "cancelling"
-NEWER_STATES = "suspended", "cancelling"  # A server that lacks one has no such jobs.
+_NEWER_STATES = "suspended", "cancelling"
 _CRON_RUN = re.compile(r".*(?P<entry_id>[0-9]{13}-[0-9]{1,19})", re.DOTALL)
 _BY_STATUS = {"SUCCESSFUL": "succeeded", "CANCELLED": "cancelled", "FAILED": "dead"}
 
@@ -69,11 +69,10 @@ def scan_for(
     """Send one XJOB SCAN. Return the next cursor, and the jobs with this own ID."""
     scan = "XJOB", "SCAN", stream, group, part, cursor, "COUNT", count
     (reply,) = yield [(*scan, "ID", job_id)]
-    if _is_too_old(reply):  # Before 0.7.0.
+    if lacks_option(reply):  # Before 0.7.0.
         (reply,) = yield [(*scan, "TEXT", job_id)]
     if isinstance(reply, Exception):
-        lacks_state = part in NEWER_STATES and _is_too_old(reply)
-        if lacks_state or str(reply).startswith("NOGROUP"):
+        if lacks_state(part, reply) or str(reply).startswith("NOGROUP"):
             return "0", []
         raise reply
     next_cursor, rows, *_ = reply
@@ -81,7 +80,12 @@ def scan_for(
     return next_cursor, [job for job in jobs if job]
 
 
-def _is_too_old(reply: object) -> bool:
+def lacks_state(state: str, reply: object) -> bool:
+    """Tell whether XJOB SCAN lacks this state. Then the server has no such jobs."""
+    return state in _NEWER_STATES and lacks_option(reply)
+
+
+def lacks_option(reply: object) -> bool:
     return isinstance(reply, Exception) and str(reply) == "syntax error"
 
 
