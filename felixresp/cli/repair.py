@@ -13,6 +13,7 @@ from felixresp.cli.output.progress import Report
 from felixresp.storage.base import StoreError
 from felixresp.storage.local.repair.directory import Repair, prepared
 from felixresp.storage.stores import is_url
+from felixresp.system.processes import interruptible_waits
 from felixresp.system.support import require_posix
 
 _DESCRIPTION = (
@@ -36,6 +37,7 @@ def parser() -> ArgumentParser:
     return result
 
 
+@interruptible_waits()
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
     require_posix("`felixresp repair`")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -193,6 +194,46 @@ def test_ctrl_c_ends_a_tool_that_waits(call: str) -> None:
 
     assert run.returncode == -signal.SIGINT  # Or a shell's loop would go on.
     assert len(said.splitlines()) <= 1
+
+
+# Like a signal that arrives just before a wait, one on another thread causes no EINTR.
+SIGNAL_WITHOUT_EINTR = """
+import signal, sys, threading
+from felixresp.cli import main
+threading.Thread(target=lambda: signal.raise_signal(int(input()))).start()
+sys.exit(main())
+"""
+
+
+@pytest.mark.parametrize(
+    ("call", "number", "status"),
+    [
+        ("copy URL URL/1", signal.SIGINT, -signal.SIGINT),
+        ("backup URL file", signal.SIGINT, -signal.SIGINT),
+        ("backup URL file", signal.SIGTERM, 1),
+        ("queues URL --watch", signal.SIGINT, 0),
+    ],
+)
+@pytest.mark.slow
+def test_a_signal_just_before_a_wait_ends_the_tool(call, number, status) -> None:
+    with socket.create_server((HOST, 0)) as stalling:
+        stalling.settimeout(60)
+        url = f"redis://{HOST}:{stalling.getsockname()[1]}"
+        command = [sys.executable, "-c", SIGNAL_WITHOUT_EINTR, *words(call, url)]
+        run = subprocess.Popen(
+            command, env=Calls("").environment, stdin=subprocess.PIPE
+        )
+        try:
+            with stalling.accept()[0] as connection:
+                connection.settimeout(60)
+                while not re.search(b"INFO|XOVERVIEW", connection.recv(1000)):
+                    connection.sendall(b"-NOPERM\r\n")
+                run.communicate(b"%d\n" % number, timeout=60)
+        finally:
+            run.kill()
+            run.wait()
+
+    assert run.returncode == status
 
 
 @pytest.mark.parametrize("call", TOOLS[1:])

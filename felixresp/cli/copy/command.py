@@ -35,6 +35,7 @@ from felixresp.cli.output.progress import Report
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.shards import ask_down_shards, down_text
 from felixresp.commands.glob import matches
+from felixresp.system.processes import interruptible_waits
 from felixresp.tools.queries.connection import checked
 from felixresp.tools.queries.endpoint import Endpoint
 
@@ -52,6 +53,7 @@ _DUMP_MAX_BYTES = 64 * 2**20  # A larger DUMP would stall the source.
 _DROPPED = "ignored, as only the last --match counts: run once for each pattern"
 
 
+@interruptible_waits()
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -10,6 +10,7 @@ from shutil import get_terminal_size
 
 from felixresp.cli.output.table import Column, draw
 from felixresp.clock import SystemClock
+from felixresp.system.processes import interruptible_waits
 from felixresp.tools.display.escaping import wrapped
 from felixresp.tools.display.formatting import number
 
@@ -66,6 +67,7 @@ class Terminal:
             sys.stderr.write(f"{progress}{_CLEAR_LINE}\r")
             sys.stderr.flush()
 
+    @interruptible_waits()
     def watch(self, draw: Callable[[], Sequence[str]], every_s: float) -> None:
         """Redraw until Ctrl-C, then leave the last frame on the screen."""
         signal.signal(signal.SIGINT, signal.default_int_handler)
