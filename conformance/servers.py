@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 from .wire import Connection, ConnectionClosed, NoReply
 
-START_TIMEOUT_S = 20.0
+START_TIMEOUT_S = 120.0  # Many servers start at once, on few cores.
 STOP_TIMEOUT_S = 10.0
 LEASE = "lease"
 MODES = (LEASE, "redis")
