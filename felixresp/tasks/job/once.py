@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 _ONCE_FOR_S = 86_400
+_DELAY_MAX_S = _ONCE_FOR_S - 3600  # The job also needs time to run.
 _NAME_MAX = 1000
 
 
@@ -55,12 +56,12 @@ def check_options(task: Task[..., Any]) -> None:
 
 
 def check_delay(task: Task[..., Any]) -> None:
-    """Raise ValueError if the default ``once_for`` would end before the job is due."""
+    """Raise ValueError if the default ``once_for`` could end before the job has run."""
     delay = task.run_after
     if isinstance(delay, datetime):
         delay = delay - datetime.now(UTC)
-    if delay and task.once_for is None and delay.total_seconds() > _ONCE_FOR_S:
-        msg = "once lasts a day, and run_after is later: pass a longer once_for"
+    if delay and task.once_for is None and delay.total_seconds() > _DELAY_MAX_S:
+        msg = "once lasts a day, too short for this run_after: pass a longer once_for"
         raise ValueError(msg)
 
 

@@ -180,7 +180,8 @@ def test_options_that_cannot_keep_the_promise(app, echo):
 
 
 def test_a_long_delay_needs_a_longer_name(echo):
-    for run_after in 25 * HOUR, datetime.now(UTC) + 25 * HOUR:
+    assert echo.using(once="b", run_after=23 * HOUR).enqueue().state() == "scheduled"
+    for run_after in 24 * HOUR, datetime.now(UTC) + 24 * HOUR, 25 * HOUR:
         later = echo.using(once="a", run_after=run_after)
         with pytest.raises(ValueError, match="once_for"):
             later.enqueue()
