@@ -147,6 +147,13 @@ nav:
       - reference/job-format.md
       - reference/compatibility.md
       - reference/performance.md
+  - Upgrading from:
+      - upgrading/from-0.6.md
+      - upgrading/from-0.5.md
+      - upgrading/from-0.4.md
+      - upgrading/from-0.3.md
+      - upgrading/from-0.2.md
+      - upgrading/from-0.1.md
   - Internals:
       - internals/architecture.md
       - internals/storage.md

@@ -13,6 +13,7 @@ from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
 
 PAGE = Page("operate/upgrading.md")
+FROM_040 = Page("upgrading/from-0.4.md")
 pytestmark = pytest.mark.slow
 _RUNNING_JOB = """XADD jobs 1-0 to ann
 XGROUP CREATE jobs workers 0
@@ -50,8 +51,8 @@ def test_the_commands_bring_back_the_old_behaviour(tmp_path):
         shell.run("XNACK jobs workers FAIL IDS 1 1-0")
         assert shell.run("XTRIM jobs MAXLEN 0") == "(integer) 0\n"
 
-        shell.run(*PAGE.blocks("sh", "After you install 0.5.0"))
-        shell.run(*PAGE.blocks("sh", "Roll back to 0.4.0"))
+        shell.run(*FROM_040.blocks("sh", "After you install 0.5.0"))
+        shell.run(*FROM_040.blocks("sh", "Roll back to 0.4.0"))
 
         assert shell.run("XTRIM jobs MAXLEN 0") == "(integer) 1\n"
         assert "keep" not in shell.run("XGROUP DESCRIBE jobs workers")
