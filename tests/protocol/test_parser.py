@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import pairwise
 
 import pytest
@@ -10,7 +10,6 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from felixresp.config import MiB, Settings
-from felixresp.protocol import fast_parser as whole
 from felixresp.protocol.parser import (
     INLINE_BYTES_MAX,
     LINE_BYTES_MAX,
@@ -20,14 +19,6 @@ from felixresp.protocol.parser import (
 
 Request = list[bytes]
 PING = b"*1\r\n$4\r\nPING\r\n"
-
-
-@pytest.fixture(autouse=True, params=["parsed", "by byte"], scope="module")
-def _way(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Both ways to take whole requests; a compiled module has only its own."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(whole, "COMPILED", request.param == "by byte")
-        yield
 
 
 def encode(args: Sequence[bytes]) -> bytes:
@@ -129,16 +120,15 @@ def test_any_cut_of_the_bytes_gives_the_same_requests(
 @example(b"*1\r\n$04\r\nPING\r\n", [])
 @example(b"*01\r\n$4\r\nPING\r\n", [])
 @example(b"*1\r\n$4\r\nPINGxx" + PING, [])
-def test_both_ways_to_take_whole_requests_find_the_same(
+def test_the_fast_path_finds_what_the_slow_path_does(
     data: bytes, at: list[int]
 ) -> None:
-    found = []
-    for by_byte in (False, True):
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(whole, "COMPILED", by_byte)
-            found.append(parse(cut(data, at)))
+    """A compiled parser cannot be patched: tests/test_native.py covers its C."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("felixresp.protocol.parser.take_whole", lambda rest, _: len(rest))
+        slow = parse(cut(data, at))
 
-    assert found[0] == found[1]
+    assert parse(cut(data, at)) == slow
 
 
 @pytest.mark.parametrize(
