@@ -1,4 +1,4 @@
-"""The commands of docs/operate/upgrading.md. tests/released runs the old releases."""
+"""The commands of the pages on upgrading. tests/released runs the old releases."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from tests.support.server_process import ServerProcess
 
 PAGE = Page("operate/upgrading.md")
 FROM_040 = Page("upgrading/from-0.4.md")
+FROM_060 = Page("upgrading/from-0.6.md")
 pytestmark = pytest.mark.slow
 _RUNNING_JOB = """XADD jobs 1-0 to ann
 XGROUP CREATE jobs workers 0
@@ -56,3 +57,18 @@ def test_the_commands_bring_back_the_old_behaviour(tmp_path):
 
         assert shell.run("XTRIM jobs MAXLEN 0") == "(integer) 1\n"
         assert "keep" not in shell.run("XGROUP DESCRIBE jobs workers")
+
+
+def test_the_rollback_takes_the_new_commands_from_the_manuals_users(tmp_path):
+    with ServerProcess.start(tmp_path) as server:
+        shell = Shell(server.port)
+        shell.run(*Page("operate/acl.md").blocks("sh", "A task worker"))
+        shell.run(*Page("operate/acl.md").blocks("sh", "A task producer"))
+        assert shell.run("ACL LIST").count("+xaddonce") == 2
+
+        shell.run(*FROM_060.blocks("sh", "Roll back to 0.6.0"))
+
+        users = shell.run("ACL LIST")
+    assert users.count("+xjob|get") == 2
+    assert "xaddonce" not in users
+    assert "xjob|finish" not in users
