@@ -156,6 +156,7 @@ nav:
       - upgrading/from-0.1.md
   - Internals:
       - internals/architecture.md
+      - internals/tests.md
       - internals/storage.md
       - internals/states.md
       - internals/workers.md
