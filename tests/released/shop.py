@@ -219,3 +219,23 @@ def advised() -> None:
         if RECORDING:
             raise
         note("advised ends")
+
+
+# --- Since 0.7.0.
+
+app.configure_queue("default", history=1000)
+
+
+@app.task
+def order(number: int) -> int:
+    """Both jobs have a name. The first has succeeded, and the second is suspended."""
+    job = current_job()
+    job.step("pay", note, f"order {number} pays")
+    if number == 2:
+        job.wait_for("go", bool, timeout=YEAR)
+        note("order 2 ends")
+    return number
+
+
+def order_once(number: int):
+    return order.using(once=f"order-{number}", once_for=YEAR).enqueue(number)

@@ -42,6 +42,8 @@ def state(wire: Wire, release: Path) -> Iterator[str]:
             yield from ask(wire, f"XEXPLAIN {part}-alike g 1-0")
             told = as_dict(wire.call("XGROUP", "DESCRIBE", f"{part}-reset", "g"))
             yield f"{part}-reset has chosen {sorted(told[b'chosen-settings'])}"
+        if wire.call("EXISTS", f"{part}-named"):  # Since 0.7.0.
+            yield from _once_and_history(wire, f"{part}-named")
     for command in _commands():
         yield from ask(wire, command)
 
@@ -82,6 +84,15 @@ def _cancelling(wire: Wire, key: str) -> Iterator[str]:
     yield f"{key} delivers {_poll(wire, key)}"
     wire.call("XACK", key, "g", "1-0", "3-0")
     yield f"{key} after the acks delivers {sorted(_poll(wire, key))}"
+
+
+def _once_and_history(wire: Wire, key: str) -> Iterator[str]:
+    for name in (f"{{{key}}}:once:order-{number}" for number in (1, 2)):
+        yield from ask(wire, f"PEXPIRETIME {name}")
+        yield from ask(wire, f"XADDONCE {key} {name} 1000 repeat * task repeat")
+    yield from ask(wire, f"XLEN {key}")
+    yield from ask(wire, f"XRANGE {{{key}}}:felixresp-history - +")
+    yield from ask(wire, f"XGROUP CONFIG GET {key} g poison-isolation")
 
 
 def _ids(wire: Wire, key: str) -> list[bytes]:

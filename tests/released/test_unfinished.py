@@ -33,6 +33,7 @@ BEGUN = {
         *("patient charges", "patient alerts", "again charges", "again pays"),
         *("detour looks", "detour fetches", "advised charges", "advised releases"),
     ],
+    "0.7.0": ["order 1 pays", "order 2 pays"],
 }
 FINISHED = {
     "0.4.0": ["approved by ann", "celery waited", "mail to bob", "total 30"],
@@ -44,8 +45,12 @@ FINISHED = {
         *("patient charges", "patient ends", "again ends", "detour ends"),
         "advised ends",
     ],
+    "0.7.0": ["order 2 ends"],
 }
-SUSPENDED = "saga", "parallel", "parent", "joined", "patient", "again", "detour"
+SUSPENDED = (
+    *("saga", "parallel", "parent", "joined"),
+    *("patient", "again", "detour", "order"),
+)
 STATUSES = {
     **dict.fromkeys((*SUSPENDED, "advised"), "SUCCESSFUL"),
     "hang": "CANCELLED",
@@ -56,6 +61,11 @@ STATUSES = {
 def up_to(release: str, notes: dict[str, list[str]]) -> list[str]:
     included = [each for each in notes if numbers(each) <= numbers(release)]
     return [note for each in included for note in notes[each]]
+
+
+def succeeded_orders(url: str) -> list[str]:
+    listing = "jobs list default --state succeeded --task shop.order --json"
+    return Calls(url).lines(*listing.split())
 
 
 @contextmanager
@@ -96,6 +106,11 @@ def test_unfinished_jobs_finish_and_no_step_runs_twice(archive, tmp_path, monkey
         # Before a worker runs: by now the waits' timeouts may have passed.
         approval = shop["approval"].get_result((tmp_path / "approval").read_text())
         approval.signal("who", "ann")
+        if "order" in ids:
+            assert shop["order_once"](2).id == ids["order"]
+            assert shop["order_once"](1).state() == "succeeded"
+            assert shop["order"].find("order-1").return_value == 1
+            assert len(succeeded_orders(server.url)) == 1
         if ids:
             redrive = Calls(server.url)("dead", "redrive", "default", "--all", "--yes")
             assert "--include-orphans" in redrive.stdout + redrive.stderr

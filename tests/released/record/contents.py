@@ -30,6 +30,7 @@ def fill(wire: Wire, url: str) -> None:
     _do(wire, "ACL SETUSER worker on >secret ~jobs +@consume group:jobs/lease")
     _endings(wire, "saved")
     _leases(wire, "saved")
+    _once_and_history(wire, "saved")
     _large_entries(wire, dice)
     _do(wire, "XADD once IDMP producer order-1 * f v")
     _do(wire, "SETBIT bits 1000 1")
@@ -41,6 +42,7 @@ def fill(wire: Wire, url: str) -> None:
     _tasks(url)
     _endings(wire, "journaled")
     _leases(wire, "journaled")
+    _once_and_history(wire, "journaled")
 
 
 def fill_rates(wire: Wire) -> None:
@@ -243,3 +245,15 @@ def _leases(wire: Wire, part: str) -> None:
     key = queue("alike", "max-attempts 4")
     for reason in "aaba":
         _nack(wire, key, "FAIL", "DELAY", 0, "REASON", f"Error: {reason}\n  in send")
+
+
+def _once_and_history(wire: Wire, part: str) -> None:
+    """Two jobs with names, of which one has a record, and no poison isolation."""
+    key = f"{part}-named"
+    _group(wire, key, "poison-isolation no")
+    for number in (1, 2):
+        name = f"{{{key}}}:once:order-{number} {DECADE_MS} job-{number}"
+        _do(wire, f"XADDONCE {key} {name} {number}-0 task t{number}")
+    _do(wire, f"XPOLL {key} g w COUNT 1")
+    finish = f"XJOB FINISH {key} g {{{key}}}:felixresp-history 100 1-0"
+    assert _do(wire, finish, '"paid"', "") == [1, None]

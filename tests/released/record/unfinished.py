@@ -19,7 +19,13 @@ from felixresp import __version__
 from felixresp.tasks import outbox_sql
 from tests.cli.calls import Calls
 from tests.released.record.directories import SMALL_JOURNAL, new_directory, pack
-from tests.released.test_unfinished import BEGUN, HERE, SUSPENDED, up_to
+from tests.released.test_unfinished import (
+    BEGUN,
+    HERE,
+    SUSPENDED,
+    succeeded_orders,
+    up_to,
+)
 from tests.support.children import kill_with_descendants
 from tests.support.fork_server import FELIXRESP
 from tests.support.server_process import ServerProcess
@@ -43,6 +49,7 @@ def write_unfinished(archive: Path) -> None:
         with _worker(directory):
             _wait_until_suspended(jobs, wire, server.url)
             until(lambda: shop["advised"].get_result(jobs["advised"].id).is_finished)
+            until(lambda: succeeded_orders(server.url))
             begun = sorted(up_to(__version__, BEGUN))
             until(
                 lambda: sorted((directory / "notes").read_text().splitlines()) == begun
@@ -51,7 +58,7 @@ def write_unfinished(archive: Path) -> None:
         with database:  # No worker is left to relay these rows.
             shop["mail"].using(connection=database).enqueue("bob")
             jobs["code"] = shop["code"].using(connection=database).enqueue()
-        for key in wire.call("KEYS", "*:result:*"):
+        for key in wire.call("KEYS", "*:result:*") + wire.call("KEYS", "*:once:*"):
             wire.call("PERSIST", key)  # It would expire in the archive.
         shop["app"].close()
         assert server.terminate() == 0, server.lines
@@ -68,7 +75,10 @@ def _enqueue(shop: dict[str, Any], directory: Path) -> dict[str, Any]:
     runpy.run_path(str(HERE / "celery_shop.py"))["legacy"].delay("waited")
     shop["total"].enqueue()
     (directory / "approval").write_text(shop["approval"].enqueue().id)
-    jobs = {name: shop[name].enqueue() for name in (*SUSPENDED, "advised")}
+    unnamed = [name for name in (*SUSPENDED, "advised") if name != "order"]
+    jobs = {name: shop[name].enqueue() for name in unnamed}
+    shop["order_once"](1)
+    jobs["order"] = shop["order_once"](2)
     jobs["hang"] = shop["hang"].using(key="k").enqueue(1)
     shop["hang"].using(key="k").enqueue(2)
     return jobs
