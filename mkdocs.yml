@@ -148,6 +148,7 @@ nav:
       - reference/compatibility.md
       - reference/performance.md
   - Upgrading from:
+      - upgrading/from-0.7.md
       - upgrading/from-0.6.md
       - upgrading/from-0.5.md
       - upgrading/from-0.4.md
