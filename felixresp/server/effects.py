@@ -30,6 +30,7 @@ from felixresp.commands.context import (
     PauseForBackup,
     Reload,
     Reset,
+    ResetClock,
     ResumeClients,
     Rewrite,
     Save,
@@ -92,6 +93,8 @@ def _complete(effect: After, server: Server, connection: Connection) -> Reply:
         case Reload():
             server.unblocker.serve()  # Earlier changes of the same EXEC come first.
             return server.dataset.reload()
+        case ResetClock():
+            return server.debug_clock.reset()
         case Sleep(seconds):
             server.clock.sleep(seconds)
         case ShareUsers(reply) if server.bus and not connection.replies_to_skip:

@@ -26,6 +26,11 @@ class OutageWatch:
         self._checked_ms = self._alive_ms = now_ms
         self._stuck_seq = -1  # What was durable at the last check, if replies waited.
 
+    def restart(self, now_ms: int) -> None:
+        """The clock has been moved for a test, which is no stall."""
+        self.due_ms = now_ms + _CHECK_MS
+        self._checked_ms = self._alive_ms = now_ms
+
     def note_script(self, now_ms: int) -> None:
         """A long script is no stall: long_scripts.py notes its time."""
         self._alive_ms = now_ms

@@ -21,6 +21,11 @@ class Scheduler:
         self._seq = 0
         self._resume_ms = NEVER
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether the last slice has left entries or cron runs that are due."""
+        return self._resume_ms != NEVER
+
     def soonest_ms(self) -> int:
         """When the first entry or cron run is due, on the clock of ``now_ms``."""
         server = self._server

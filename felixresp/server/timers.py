@@ -46,23 +46,37 @@ class Timers:
     ) -> None:
         self._server = server
         self._fatal = fatal
-        started_ms = server.usage.started_ms
-        self._idle_check_ms = self._gc_check_ms = started_ms
-        self._eviction_ms = started_ms + _EVICTION_MS
         self._freed_ns = 0  # When the last slice of the trash ended, if it left any.
+        self.restart(server.usage.started_ms)
+        now_ms = server.clock.now_ms
+        self.timer = Timer(loop, turn, now_ms, self.soonest_ms, self._on_timer)
+
+    def restart(self, now_ms: int) -> None:
+        """Schedule all periodic work from this time on."""
+        server, dataset = self._server, self._server.dataset
+        self._idle_check_ms = self._gc_check_ms = self._maintenance_ms = now_ms
+        self._eviction_ms = now_ms + _EVICTION_MS
+        self._sample_ms = next_minute(now_ms)
         self._rate_sampler = RateSampler()
         self._scheduler = Scheduler(server)
         self._results = ResultSweeper(server)
-        self._sample_ms = next_minute(started_ms)
-        self._maintenance_ms = started_ms
-        dataset = server.dataset
         self._heap = HeapTrimmer(
-            started_ms,
+            now_ms,
             lambda: dataset.keyspace.ledger.cache.bytes,
             dataset.store.release_memory,
         )
-        now_ms = server.clock.now_ms
-        self.timer = Timer(loop, turn, now_ms, self.soonest_ms, self._on_timer)
+
+    def run_now(self) -> bool:
+        """Fire the timer, outside any turn. Return whether more work is due."""
+        self.timer.fire()
+        return self.soonest_ms() <= self._server.now_ms or self._scheduler.is_behind
+
+    def end_minute_before(self, later_ms: int) -> None:
+        """Before a jump to that time, count the current minute's jobs for this minute.
+        The timer would count them for the last minute of the jump."""
+        end_ms, ledger = self._sample_ms, self._server.dataset.keyspace.ledger
+        while self._sample_ms == end_ms <= later_ms:
+            self._sample_ms = self._rate_sampler.run(ledger, end_ms)
 
     def _on_timer(self) -> None:
         try:
@@ -84,7 +98,8 @@ class Timers:
         dataset.take_changes(now_ms)
         next_timeout_ms = self._next_timeout_ms()
         if next_timeout_ms <= now_ms:
-            caught_up_ms = server.catch_up(now_ms)
+            # An earlier result may be from before DEBUG ADVANCE RESET.
+            caught_up_ms = min(server.catch_up(now_ms), now_ms)
             if (
                 next_timeout_ms <= caught_up_ms
             ):  # Otherwise the timer fires again at once.
@@ -153,11 +168,15 @@ class Timers:
             dataset.run_due_timers(now_ms)
             server.unblocker.serve()
         server.unblocker.serve_claims(now_ms)
-        while waiter := server.waiters.pop_due(now_ms):
-            waiter.connection.reply(waiter.timeout)
-            waiter.connection.resume()
+        self.time_out_waits(now_ms)
         if server.settings.timeout and self._idle_check_ms <= now_ms:
             self._close_idle(now_ms)
+
+    def time_out_waits(self, now_ms: int) -> None:
+        """End the blocked calls whose timeout is over by then."""
+        while waiter := self._server.waiters.pop_due(now_ms):
+            waiter.connection.reply(waiter.timeout)
+            waiter.connection.resume()
 
     def soonest_ms(self) -> int:
         """A lower bound for the next deadline. Every turn calls this, so it is kept
@@ -250,9 +269,9 @@ class Timer:
             self._handle.cancel()
         self.due_ms = due_ms
         delay_ms = max(0, due_ms - self._now_ms())
-        self._handle = self._loop.call_later(delay_ms / 1000, self._on_timer)
+        self._handle = self._loop.call_later(delay_ms / 1000, self.fire)
 
-    def _on_timer(self) -> None:
+    def fire(self) -> None:
         if self._handle is not None:
             self._handle.cancel()
             self._handle = None

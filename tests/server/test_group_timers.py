@@ -20,7 +20,7 @@ def skip(running, seconds):
     def fire(server):
         server.clock.ns = lambda: time.monotonic_ns() + seconds * 10**9
         server.clock.wall_ns = lambda: time.time_ns() + seconds * 10**9
-        server.timers.timer._on_timer()
+        server.timers.timer.fire()
 
     running.look(fire)
 

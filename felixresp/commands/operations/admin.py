@@ -40,6 +40,7 @@ from felixresp.commands.context import (
 from felixresp.commands.error_texts import SYNTAX, CommandError, bad_subcommand
 from felixresp.commands.help import help_row
 from felixresp.commands.operations.backup import backup
+from felixresp.commands.operations.debug_clock import advance
 from felixresp.commands.ports import is_local
 from felixresp.commands.row import Row, container, one_key
 from felixresp.protocol.reply import OK, Error, Reply, Simple, Verbatim
@@ -55,6 +56,8 @@ _SLEEP_MAX_S = 3600.0
 _RELOAD_OPTIONS = frozenset((b"MERGE", b"NOFLUSH", b"NOSAVE"))
 _DEBUG_HELP = (
     b"DEBUG <subcommand> [<argument> ...], with one of these subcommands:",
+    b"ADVANCE <milliseconds | RESET>",
+    b"    Moves a test server's clock ahead, or an empty one's back to the real time.",
     b"ERROR text",
     b"    Returns this error.",
     b"LOADAOF",
@@ -192,13 +195,15 @@ def lastsave(ctx: Context, _args: Args) -> Reply:
     return ctx.server.saved_s
 
 
-def debug(ctx: Context, args: Args) -> Answer:
+def debug(ctx: Context, args: Args) -> Answer:  # noqa: PLR0911 - its subcommands
     if not _is_allowed(ctx):
         raise CommandError(_DEBUG_NOT_ALLOWED)
     arg = args.bytes()
     match arg.upper(), args.remaining():
         case b"HELP", 0:
             return [Simple(line) for line in _DEBUG_HELP]
+        case b"ADVANCE", 1:
+            return advance(ctx, args.bytes())
         case b"ERROR", 1:
             return Error(b" ".join(args.bytes().splitlines()) or b"ERR")
         case b"LOADAOF", 0:
@@ -297,7 +302,7 @@ ROWS: tuple[Row, ...] = (
         dbsize, 1, "readonly fast @keyspace", None,
         "server", "1.0.0", "O(1)", "Counts the keys in the database.",
         tips="request_policy:all_shards response_policy:agg_sum"),
-    Row("DEBUG <ERROR text | LOADAOF | RELOAD [option"
+    Row("DEBUG <ADVANCE <milliseconds | RESET> | ERROR text | LOADAOF | RELOAD [option"
         " [option ...]] | SET-ACTIVE-EXPIRE active | SLEEP seconds | HELP>",
         debug, -2, "admin noscript loading stale", None,
         "server", "1.0.0", "Depends on the subcommand",

@@ -22,6 +22,12 @@ class Usage:
         """Reset the busy time. ``idle_ms`` is a running total that is never reset."""
         self._cleared_ms, self._idle_before_ms = now_ms, idle_ms
 
+    def restart(self, now_ms: int, idle_ms: int) -> None:
+        """Forget all samples, after the clock has gone back."""
+        self.clear(now_ms, idle_ms)
+        self.buffers = ClientBuffers()
+        self._measured.clear()
+
     def busy_ms(self, now_ms: int, idle_ms: int) -> int:
         """Time spent working since the last reset."""
         elapsed_ms = now_ms - self._cleared_ms

@@ -34,7 +34,7 @@ def jump(running: RunningServer, hours: int) -> None:
 
 
 def fire(running: RunningServer) -> None:
-    running.look(lambda server: server.timers.timer._on_timer())
+    running.look(lambda server: server.timers.timer.fire())
 
 
 def add_for_next_hour(client: Peer, count: int) -> None:

@@ -44,7 +44,7 @@ class Queue:
 
         def ring(server):
             self.now_ms += ms
-            server.timers.timer._on_timer()
+            server.timers.timer.fire()
 
         self.running.look(ring)
 

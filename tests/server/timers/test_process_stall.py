@@ -45,7 +45,7 @@ def process_stall(running: RunningServer) -> Iterator[None]:
     with running.stopped():
         yield
         server.clock.ns = lambda: ns() + LONG_MS * 10**6
-        loop_, ring = running._loop, server.timers.timer._on_timer
+        loop_, ring = running._loop, server.timers.timer.fire
         if server.listener._sockets is None:  # asyncio's timers ring after it has read.
             loop_.call_soon_threadsafe(loop_.call_later, 0, ring)
         else:
