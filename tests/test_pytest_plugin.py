@@ -16,7 +16,10 @@ import redis
 
 from felixresp.worker import Job
 from tests.docs.support.pages import NO_SERVER, Page, local
+from tests.support.needs import NODE_MODULES, needs
 from tests.support.repository import ROOT
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import WAIT_S
 
 EXAMPLE = local("".join(Page("guides/testing.md").blocks("python")), NO_SERVER)
 TWO_TESTS = """
@@ -34,6 +37,72 @@ def test_other(felixresp_client, felixresp_url):
     assert felixresp_client.set("a", 1, nx=True)
     note(felixresp_url)
 """
+CLOCK_AND_SETTINGS = """
+import time
+
+import pytest
+import redis
+
+@pytest.fixture
+def lock(felixresp_client):
+    felixresp_client.set("lock", 1)
+    yield
+    assert felixresp_client.delete("lock") == 1  # The clock has not emptied it yet.
+
+@pytest.mark.parametrize("fails", [False, True, False, True])
+def test_it(lock, felixresp_client, felixresp_clock, felixresp_settings, fails):
+    r = felixresp_client
+    assert abs(r.time()[0] - time.time()) < 3600
+    assert r.config_get("group-max-attempts") == {"group-max-attempts": "5"}
+    felixresp_settings(group_max_attempts=2, group_poison_isolation=False)
+    felixresp_settings(group_max_attempts=3)
+    felixresp_clock.advance(86_400.5)
+    assert 82_800 < r.time()[0] - time.time() < 90_000
+    assert r.config_get("group-poison-*") == {"group-poison-isolation": "no"}
+    if fails:
+        pytest.xfail("it ends with an exception")
+
+def test_a_password(felixresp_url, felixresp_clock, felixresp_settings):
+    felixresp_settings(requirepass="secret")
+    felixresp_clock.advance(86_400)
+    with redis.from_url(felixresp_url) as r, pytest.raises(redis.AuthenticationError):
+        r.ping()
+
+def test_killed_connections(felixresp_client, felixresp_clock, felixresp_settings):
+    felixresp_settings(group_max_attempts=2)
+    felixresp_client.client_kill_filter(_type="normal")
+    felixresp_clock.advance(86_400)
+
+def test_mistakes(felixresp_clock, felixresp_settings):
+    with pytest.raises(ValueError, match="cannot go back"):
+        felixresp_clock.advance(-1)
+    for name in ("group_max_attemps", "durability"):
+        with pytest.raises(pytest.fail.Exception, match=name.replace("_", "-")):
+            felixresp_settings(group_max_attempts=1, **{name: "none"})
+
+def test_every_setting_comes_back(felixresp_client, felixresp_settings):
+    changed = 0
+    for name, value in felixresp_client.config_get().items():
+        try:
+            felixresp_settings(**{name: value})
+            changed += 1
+        except pytest.fail.Exception:
+            pass
+    assert changed > 50
+
+def test_without_them(felixresp_client):
+    assert abs(felixresp_client.time()[0] - time.time()) < 3600
+    assert [*felixresp_client.config_get("group-max-attempts").values()] == ["5"]
+"""
+NO_DEBUG = """
+import redis
+
+def test_one(felixresp_client, felixresp_worker): pass
+
+def test_other(felixresp_server):
+    with redis.from_url(felixresp_server) as r:
+        assert "cmdstat_debug" not in r.info("commandstats")
+"""
 NOT_ASKED = """
 import sys
 
@@ -41,7 +110,7 @@ def test_it():
     assert "felixresp.pytest_plugin" in sys.modules
     assert not {"redis", "felixresp.cli", "felixresp.config"} & {*sys.modules}
 """
-WITHOUT_CLIENT = "def test_it(felixresp_url): pass"
+WITHOUT_CLIENT = "def test_it(felixresp_clock, felixresp_settings): pass"
 OWN_QUEUE = """
 def test_it(felixresp_client):
     import queue
@@ -92,7 +161,40 @@ def run_tests(text: str, environment: dict[str, str], *options: str) -> str:
 
 
 def test_the_page_shows_tests_that_pass(environment: dict[str, str]) -> None:
-    assert "\n8 passed" in run_tests(EXAMPLE, environment, "-k", "not trio")
+    assert "\n12 passed" in run_tests(EXAMPLE, environment, "-k", "not trio")
+
+
+@needs("node-redis")
+@pytest.mark.slow
+def test_the_page_shows_a_test_in_node(tmp_path: Path) -> None:
+    (tmp_path / "jobs.test.js").write_text(*Page("guides/testing.md").blocks("js"))
+    with ServerProcess.start(tmp_path / "data", "--durability", "none") as server:
+        variables = {"NODE_PATH": NODE_MODULES, "REDIS_URL": server.url}
+        for _ in range(2):  # The second run begins with the clock ahead.
+            said = subprocess.check_output(
+                ["node", "--test", "jobs.test.js"],
+                cwd=tmp_path,
+                env=os.environ | variables,
+                text=True,
+                timeout=WAIT_S,
+            )
+            assert "pass 1" in said
+
+
+@pytest.mark.parametrize(
+    "options", [(), pytest.param(("-n2",), marks=pytest.mark.slow)]
+)
+def test_the_next_test_has_the_real_time_and_the_earlier_settings(
+    environment: dict[str, str], options: tuple[str, ...]
+) -> None:
+    said = run_tests(CLOCK_AND_SETTINGS, environment, *options)
+
+    assert "\n7 passed, 2 xfailed in" in said, said
+
+
+@pytest.mark.slow
+def test_the_other_fixtures_send_no_debug(environment: dict[str, str]) -> None:
+    assert "2 passed" in run_tests(NO_DEBUG, environment)
 
 
 def test_a_job_can_be_made_by_hand() -> None:

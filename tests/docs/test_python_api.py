@@ -20,9 +20,12 @@ from tests.support.repository import DOCS, ROOT
 from tests.support.wire import REPLY_TIMEOUT_S
 from tests.tasks.integrations import django_project  # noqa: F401  # For its settings.
 
+felixresp_server = pytest_plugin.felixresp_server
 felixresp_url = pytest_plugin.felixresp_url
 felixresp_client = pytest_plugin.felixresp_client
 felixresp_worker = pytest_plugin.felixresp_worker
+felixresp_clock = pytest_plugin.felixresp_clock
+felixresp_settings = pytest_plugin.felixresp_settings
 
 NAMES = {
     name: shows_constructor
@@ -120,11 +123,6 @@ def test_every_option_of_the_django_backend_is_documented():
     named = re.findall(r"``(\w+)``", docstring(f"{package}.backend.FelixrespBackend"))
 
     assert {*options, *cron_keys} <= set(named)
-
-
-@pytest.fixture
-def felixresp_server(server):
-    return server.url
 
 
 @pytest.fixture
