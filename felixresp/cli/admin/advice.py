@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
 from felixresp.cli.output.terminal import Terminal
-from felixresp.tools.display.escaping import printable, wrapped
+from felixresp.text.escaping import printable, wrapped
 from felixresp.tools.display.explanations import quoted
 from felixresp.tools.display.hints import hint, redis_hint
 from felixresp.tools.display.lease_advice import (

@@ -17,9 +17,9 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.errors import ReplyError
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import counted, number
 from felixresp.tools.display.databases import database_lines
-from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import counted, number
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.matches import HOW_STORED
 from felixresp.tools.queries.bulk.filter import Filter

@@ -6,14 +6,14 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.tools.display.escaping import (
+from felixresp.text.escaping import (
     printable,
     printable_value,
     reason_line,
     whole_characters,
 )
+from felixresp.text.formatting import age, number
 from felixresp.tools.display.explanations import pattern_line
-from felixresp.tools.display.formatting import age, number
 from felixresp.tools.display.matches import matches
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.bulk.filter import Filter

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.tools.display.escaping import printable, reason_line
-from felixresp.tools.display.formatting import counted, number, timestamp
+from felixresp.text.escaping import printable, reason_line
+from felixresp.text.formatting import counted, number, timestamp
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
 from felixresp.tools.display.steps import child_of, join_summary, step_kind, wait_end

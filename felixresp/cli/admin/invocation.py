@@ -16,7 +16,7 @@ from felixresp.client.shards import Shard, ShardDown, down_text
 from felixresp.client.url import BadUrl, ServerUrl, own_url
 from felixresp.clock import SystemClock, seconds
 from felixresp.system.processes import end_on_hangup
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.queues.lookup import check_shards

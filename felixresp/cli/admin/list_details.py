@@ -9,8 +9,8 @@ from felixresp.cli.admin.queue_tables import group_lines, list_table
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.text.escaping import printable, truncate
 from felixresp.tools.display.diagnosis import list_finding
-from felixresp.tools.display.escaping import printable, truncate
 from felixresp.tools.display.lists import element_line
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.lists import Element, read_ends

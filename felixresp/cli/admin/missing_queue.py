@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.text.escaping import printable
 from felixresp.tools.display.databases import database_lines
-from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.overview import exactly

@@ -9,7 +9,7 @@ from dataclasses import replace
 from felixresp.cli.admin.missing_queue import no_queue, require_stream
 from felixresp.cli.failures import warn
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.queues.lookup import QueueGroup, find_group
 

@@ -9,6 +9,8 @@ from felixresp.cli.admin.tasks import outage_lines
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
 from felixresp.client.shortage_advice import Advice
+from felixresp.text.escaping import printable, wrapped
+from felixresp.text.formatting import age, counted, number, rate, timestamp
 from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.diagnosis import (
     Finding,
@@ -20,8 +22,6 @@ from felixresp.tools.display.diagnosis import (
     headline,
     stream_badge,
 )
-from felixresp.tools.display.escaping import printable, wrapped
-from felixresp.tools.display.formatting import age, counted, number, rate, timestamp
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.scheduling import held_by, limit_notes, stream_notes
 from felixresp.tools.queries.overview import Group, ListQueue, Lists, Overview, Stream

@@ -21,6 +21,8 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.shards import ShardDown
 from felixresp.client.shortage_advice import advise
 from felixresp.client.shortages import ask_shortages
+from felixresp.text.escaping import printable, truncate
+from felixresp.text.formatting import timestamp
 from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.diagnosis import (
     BADGES,
@@ -30,9 +32,7 @@ from felixresp.tools.display.diagnosis import (
     needs_attention,
     worst_group,
 )
-from felixresp.tools.display.escaping import printable, truncate
 from felixresp.tools.display.explanations import pattern_line
-from felixresp.tools.display.formatting import timestamp
 from felixresp.tools.queries.connection import Arg, Client
 from felixresp.tools.queries.overview import (
     ListQueue,

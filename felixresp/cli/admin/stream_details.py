@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import GREY, Terminal
+from felixresp.text.escaping import printable, wrapped
+from felixresp.text.formatting import due, number
 from felixresp.tools.display.diagnosis import stream_badge
-from felixresp.tools.display.escaping import printable, wrapped
-from felixresp.tools.display.formatting import due, number
 from felixresp.tools.display.jobs import content
 from felixresp.tools.display.scheduling import PREVIEW_COLUMNS, held_by, stream_notes
 from felixresp.tools.queries.overview import Stream

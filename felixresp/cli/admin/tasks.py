@@ -16,8 +16,8 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, RED, Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.text.formatting import number
 from felixresp.tools.display import task_stats as wording
-from felixresp.tools.display.formatting import number
 from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.reports.task_stats import (

@@ -17,8 +17,8 @@ from felixresp.cli.jobs.listing import job_table
 from felixresp.cli.jobs.redriving import OrphanNotes
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
+from felixresp.text.formatting import number
 from felixresp.tools.display import bulk
-from felixresp.tools.display.formatting import number
 from felixresp.tools.queries.bulk.action import Action
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.details import Reason

@@ -16,8 +16,8 @@ from felixresp.cli.jobs.redriving import (
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
+from felixresp.text.escaping import printable
 from felixresp.tools.display import redrives
-from felixresp.tools.display.escaping import printable
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import (
     CHANGES,

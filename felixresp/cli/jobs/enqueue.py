@@ -11,7 +11,7 @@ from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import existing_queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.client.errors import FatalError
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.jobs import new_fields, stream_for

@@ -13,8 +13,8 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named
 from felixresp.clock import SystemClock
 from felixresp.job_format import GROUP
-from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import age, number
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import age, number
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import KILL_DELAY, content, not_killed
 from felixresp.tools.queries.changing import JobChange

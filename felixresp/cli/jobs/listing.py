@@ -18,9 +18,9 @@ from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.job_state import EVERYWHERE
 from felixresp.job_format import queue_of
+from felixresp.text.escaping import printable, reason_line
+from felixresp.text.formatting import counted
 from felixresp.tools.display.bulk import is_too_old
-from felixresp.tools.display.escaping import printable, reason_line
-from felixresp.tools.display.formatting import counted
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.history import NEEDS_UPGRADE, history_note
 from felixresp.tools.display.jobs import content, progress

@@ -10,7 +10,7 @@ from felixresp.cli.admin.queue_argument import add_queue, queue_name
 from felixresp.client.cancelling import UNFINISHED
 from felixresp.client.errors import FatalError
 from felixresp.client.round_trips import RoundTrips
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.finding import AmbiguousID, find_job
 from felixresp.tools.queries.jobs import Job

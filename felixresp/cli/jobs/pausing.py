@@ -18,7 +18,7 @@ from felixresp.cli.admin.queue_argument import (
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.tools.display.formatting import counted
+from felixresp.text.formatting import counted
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.queues.groups import pause_or_resume
 

@@ -14,7 +14,7 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.errors import ReplyError
 from felixresp.client.job_state import Located, by_result
-from felixresp.tools.display.escaping import printable, reason_text, value_lines
+from felixresp.text.escaping import printable, reason_text, value_lines
 from felixresp.tools.display.history import history_note, record_fields, record_summary
 from felixresp.tools.display.jobs import content, progress
 from felixresp.tools.queries.connection import Client

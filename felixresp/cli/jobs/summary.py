@@ -10,9 +10,9 @@ from felixresp.cli.jobs.filters import add_filters, explain_no_match, read_filte
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import counted, number, timestamp
 from felixresp.tools.display.explanations import pattern_line
-from felixresp.tools.display.formatting import counted, number, timestamp
 from felixresp.tools.queries.bulk.action import STATES_OF
 from felixresp.tools.queries.bulk.survey import Summary, Survey
 from felixresp.tools.queries.connection import Client

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from felixresp.tools.display.escaping import truncate, width
+from felixresp.text.escaping import truncate, width
 
 _GAP = "  "
 _NAME_MIN = 16  # Columns are dropped before names get shorter than this.

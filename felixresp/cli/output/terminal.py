@@ -11,8 +11,8 @@ from shutil import get_terminal_size
 from felixresp.cli.output.table import Column, draw
 from felixresp.clock import SystemClock
 from felixresp.system.processes import interruptible_waits
-from felixresp.tools.display.escaping import wrapped
-from felixresp.tools.display.formatting import number
+from felixresp.text.escaping import wrapped
+from felixresp.text.formatting import number
 
 _INDENT = "  "
 BOLD, GREY, RED = "1", "2", "31"

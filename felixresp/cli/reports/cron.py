@@ -19,8 +19,8 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
 from felixresp.job_format import queue_of
+from felixresp.text.escaping import printable, shell_quoted
 from felixresp.tools.display import reports
-from felixresp.tools.display.escaping import printable, shell_quoted
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
 from felixresp.tools.display.matches import HOW_STORED

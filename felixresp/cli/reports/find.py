@@ -13,14 +13,14 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.tools.display import reports
-from felixresp.tools.display.databases import database_lines
-from felixresp.tools.display.escaping import (
+from felixresp.text.escaping import (
     printable,
     reason_line,
     reason_text,
     value_lines,
 )
+from felixresp.tools.display import reports
+from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.history import history_note
 from felixresp.tools.display.jobs import content, progress
 from felixresp.tools.queries.connection import Client

@@ -18,9 +18,9 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import age, number
 from felixresp.tools.display import reports
-from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import age, number
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.reports.workers import (

@@ -20,8 +20,8 @@ from felixresp.shard_map import DATABASE_SLOTS, Process, Shard
 from felixresp.storage.base import StoreError
 from felixresp.storage.stores import is_url, open_map
 from felixresp.storage.survey import Report, Survey, node_of
-from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import number
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import number
 
 _COLUMNS = (
     Column("SHARD"),

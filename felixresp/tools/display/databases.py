@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from felixresp.tools.display.escaping import printable, truncate
-from felixresp.tools.display.formatting import counted
+from felixresp.text.escaping import printable, truncate
+from felixresp.text.formatting import counted
 from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.reports.databases import Database
 

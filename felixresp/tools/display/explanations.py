@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from felixresp.tools.display.escaping import printable, reason_line, reason_text
-from felixresp.tools.display.formatting import age, counted, due, timestamp
+from felixresp.text.escaping import printable, reason_line, reason_text
+from felixresp.text.formatting import age, counted, due, timestamp
 from felixresp.tools.queries.details import (
     Attempt,
     EntryStory,

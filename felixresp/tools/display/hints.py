@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from dataclasses import replace
 
 from felixresp.client.url import ServerUrl, own_url
-from felixresp.tools.display.escaping import shell_quoted
+from felixresp.text.escaping import shell_quoted
 from felixresp.tools.queries.connection import Arg
 
 # The server, and whether it is the one that a command without a URL reaches.

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from felixresp.job_format import RECORD_VALUE_BYTES, queue_of
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import counted, timestamp
 from felixresp.tools.display.explanations import entry_time
-from felixresp.tools.display.formatting import counted, timestamp
 from felixresp.tools.queries.history import History
 from felixresp.tools.queries.jobs import Fields, Job
 

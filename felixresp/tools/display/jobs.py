@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import age, due, timestamp
 from felixresp.tools.display.explanations import entry_time
-from felixresp.tools.display.formatting import age, due, timestamp
 from felixresp.tools.display.scheduling import preview
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.jobs import Fields, Job

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import chain
 
-from felixresp.tools.display.formatting import age, counted, number, timestamp
+from felixresp.text.formatting import age, counted, number, timestamp
 from felixresp.tools.display.hints import redis_hint
 from felixresp.tools.queries.details import Measured
 from felixresp.tools.queries.overview import DAY_MS

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 
-from felixresp.tools.display.escaping import printable, truncate, whole_characters
+from felixresp.text.escaping import printable, truncate, whole_characters
 
 _COLUMNS = 200
 _PARSED_MAX = 1024 * 1024

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from felixresp.tools.display.escaping import printable, truncate, whole_characters
+from felixresp.text.escaping import printable, truncate, whole_characters
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.jobs import Fields, Job

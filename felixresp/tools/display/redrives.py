@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import counted
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import counted
 from felixresp.tools.queries.queues.orphans import Orphans
 from felixresp.tools.queries.queues.restart import Restart
 

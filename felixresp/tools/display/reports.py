@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from felixresp.job_format import queue_of
-from felixresp.tools.display.escaping import printable, reason_line
-from felixresp.tools.display.formatting import age, counted, due, number, timestamp
+from felixresp.text.escaping import printable, reason_line
+from felixresp.text.formatting import age, counted, due, number, timestamp
 from felixresp.tools.queries.reports.cron import CronRow
 from felixresp.tools.queries.reports.search import JobSearch, Result
 from felixresp.tools.queries.reports.workers import QUEUES_MAX, Roster

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from felixresp.client.step_format import Parent
-from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import counted, due, number
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import counted, due, number
 from felixresp.tools.queries.details import EntryStory
 from felixresp.tools.queries.steps import Join, Step, Steps
 from felixresp.tools.queries.text_replies import as_bytes

@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 
-from felixresp.tools.display.escaping import printable, truncate, whole_characters
+from felixresp.text.escaping import printable, truncate, whole_characters
 
 CALL_FIELDS = (b"task", b"args", b"kwargs")
 _COLUMNS = 400

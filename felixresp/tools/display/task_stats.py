@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from felixresp.job_format import GROUP
-from felixresp.tools.display.escaping import printable, reason_line
-from felixresp.tools.display.formatting import age, counted, number, timestamp
+from felixresp.text.escaping import printable, reason_line
+from felixresp.text.formatting import age, counted, number, timestamp
 from felixresp.tools.queries.reports.task_stats import TaskRow, Tasks
 
 _RESET = "the last start or failover"

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from felixresp.client.round_trips import Command
-from felixresp.tools.display.escaping import printable, reason_line
-from felixresp.tools.display.formatting import counted
+from felixresp.text.escaping import printable, reason_line
+from felixresp.text.formatting import counted
 from felixresp.tools.display.jobs import content
 from felixresp.tools.display.matches import Match, matches
 from felixresp.tools.queries.bulk.filter import Filter

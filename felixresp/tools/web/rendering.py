@@ -8,12 +8,11 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from felixresp.text import escaping, formatting
 from felixresp.tools.display import (
     databases,
     diagnosis,
-    escaping,
     explanations,
-    formatting,
     jobs,
     lease_advice,
     remedies,

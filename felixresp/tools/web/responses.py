@@ -9,7 +9,7 @@ from aiohttp import web
 
 from felixresp.client.errors import ReplyError
 from felixresp.clock import SystemClock, seconds
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.queues.lookup import MISSING
 from felixresp.tools.web.access.sessions import Session

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from felixresp.text.formatting import age, counted, number, rate, timestamp
 from felixresp.tools.display.diagnosis import (
     BADGES,
     badge,
@@ -12,7 +13,6 @@ from felixresp.tools.display.diagnosis import (
     sentence,
     throughput,
 )
-from felixresp.tools.display.formatting import age, counted, number, rate, timestamp
 from felixresp.tools.queries.overview import Group, ListQueue, Lists, Overview, Stream
 
 NOW = 1_797_908_000_000  # It is 02:53:20 there.

@@ -11,7 +11,7 @@ from urllib.parse import urlencode, urlsplit
 from aiohttp import web
 
 from felixresp.clock import SystemClock
-from felixresp.tools.display.formatting import age
+from felixresp.text.formatting import age
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.rate_limit import LoginRateLimiter
 from felixresp.tools.web.access.sessions import AGE_S, NoPassword, Session, Sessions

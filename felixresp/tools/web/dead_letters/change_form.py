@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from felixresp.client.errors import ReplyError
 from felixresp.job_format import GROUP, queue_of
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.queries.bulk.action import Action
 from felixresp.tools.queries.bulk.dead_letters import LetterSelection
 from felixresp.tools.queries.bulk.filter import Filter

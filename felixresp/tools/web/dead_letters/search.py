@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from felixresp.clock import seconds
 from felixresp.engine.groups.dlq.reasons import summary_of
-from felixresp.tools.display.escaping import whole_characters
+from felixresp.text.escaping import whole_characters
 from felixresp.tools.display.matches import Match, matches
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import Letter

@@ -12,9 +12,9 @@ from secrets import token_urlsafe
 
 from felixresp.client.errors import ReplyError
 from felixresp.clock import SystemClock
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import counted, number
 from felixresp.tools.display import bulk
-from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import counted, number
 from felixresp.tools.queries.bulk.action import CHANGES, STATES_OF, Action
 from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.jobs import Job

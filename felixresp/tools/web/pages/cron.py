@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
+from felixresp.text.escaping import printable
 from felixresp.tools.display import reports
-from felixresp.tools.display.escaping import printable
 from felixresp.tools.queries.reports.cron import CronRow, cron_request, read_cron_page
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.refusals import NO_REPLY, read_only, refusal

@@ -9,9 +9,9 @@ from contextlib import suppress
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import Command
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import counted, number
 from felixresp.tools.display import bulk, redrives
-from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import counted, number
 from felixresp.tools.queries.bulk.action import Action
 from felixresp.tools.queries.bulk.dead_letters import xdlq
 from felixresp.tools.queries.bulk.survey import Selection

@@ -7,7 +7,7 @@ from itertools import chain
 from secrets import token_urlsafe
 
 from felixresp.client.errors import ReplyError
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.display.hints import hint, hints_for
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.jobs import new_fields, stream_for

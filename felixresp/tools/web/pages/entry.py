@@ -10,7 +10,7 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named, read_map
 from felixresp.client.shards import ShardDown
 from felixresp.job_format import queue_of
-from felixresp.tools.display.escaping import whole_characters
+from felixresp.text.escaping import whole_characters
 from felixresp.tools.display.explanations import entry_state, long_reasons
 from felixresp.tools.display.history import history_note, record_fields, record_summary
 from felixresp.tools.display.steps import unreadable

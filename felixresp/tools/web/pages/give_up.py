@@ -11,7 +11,7 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
 from felixresp.job_format import queue_of
 from felixresp.log import log_line
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.queries.changing import JobChange
 from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.finding import jobs_at

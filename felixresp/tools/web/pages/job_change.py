@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from felixresp.client.errors import ReplyError
 from felixresp.job_format import queue_of
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.display.jobs import (
     CHANGES,
     KILL_DELAY,

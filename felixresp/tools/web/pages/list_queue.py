@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
-from felixresp.tools.display.escaping import printable
+from felixresp.text.escaping import printable
 from felixresp.tools.queries.lists import read_ends
 from felixresp.tools.queries.overview import exactly
 from felixresp.tools.queries.queues import ask_queues

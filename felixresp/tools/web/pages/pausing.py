@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
-from felixresp.tools.display.escaping import printable
-from felixresp.tools.display.formatting import counted, number
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import counted, number
 from felixresp.tools.queries.queues.groups import describe_group, pause_or_resume
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.web.backend import Unreachable

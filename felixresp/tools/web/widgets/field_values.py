@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from felixresp.tools.display.escaping import (
+from felixresp.text.escaping import (
     json_lines,
     printable,
     printable_lines,

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from felixresp.tools.display.escaping import (
+from felixresp.text.escaping import (
     json_lines,
     printable,
     printable_value,

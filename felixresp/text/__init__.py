@@ -1,0 +1,1 @@
+"""Text for people, which the server and the tools share."""
