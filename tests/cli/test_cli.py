@@ -304,6 +304,8 @@ def test_a_wrong_variable_is_told_the_next_step(
         ("FELIX_GROUP_MAX_ATEMPTS", "FELIX_GROUP_MAX_ATTEMPTS"),
         ("FELIX_MAX_CLIENTS", "FELIX_MAXCLIENTS"),
         ("felix_port", "FELIX_PORT"),
+        ("FELIX_URL", "FELIXRESP_URL, which the tools or workers read"),
+        ("FELIX_PASSWORD", "FELIX_REQUIREPASS, or for the tools FELIXRESP_PASSWORD"),
     ],
 )
 def test_a_mistyped_variable_is_told_the_nearest_one(

@@ -9,6 +9,7 @@ from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError, shown
 from felixresp.commands.glob import matches
 from felixresp.commands.lookup import managed_group
+from felixresp.commands.unquoted import check_quotes
 from felixresp.config import SETTINGS, InvalidSetting, Setting
 from felixresp.engine.groups import admin
 from felixresp.engine.groups.dlq.rule import RULE
@@ -55,6 +56,15 @@ def config(ctx: Context, args: Args) -> Reply:
 
 
 def _values(args: Args) -> dict[str, str]:
+    words = args.rest()
+    try:
+        return _parsed(Args(words, 0))
+    except CommandError:
+        check_quotes(words)
+        raise
+
+
+def _parsed(args: Args) -> dict[str, str]:
     if args.remaining() % 2:
         raise CommandError(SYNTAX)
     values: dict[str, str] = {}

@@ -18,6 +18,7 @@ from felixresp.commands.help import help_row
 from felixresp.commands.ports import PortKind
 from felixresp.commands.row import Row, container
 from felixresp.commands.sharding.user_changes import new_version, note_common_settings
+from felixresp.commands.unquoted import check_quotes
 from felixresp.config import ALIASES, SETTINGS, InvalidSetting
 from felixresp.engine.groups.consumers.prefetch import update_all_deadlines
 from felixresp.protocol.reply import OK, Map, Reply
@@ -59,6 +60,16 @@ def get(ctx: Context, args: Args) -> Reply:
 
 
 def set_(ctx: Context, args: Args) -> Reply:
+    words = args.rest()
+    try:
+        return _set(ctx, Args(words, 0))
+    except CommandError:
+        if words[0].lower().startswith(b"group-"):  # Redis's settings keep its errors.
+            check_quotes(words)
+        raise
+
+
+def _set(ctx: Context, args: Args) -> Reply:
     if args.remaining() % 2:
         raise CommandError(SYNTAX)
     constants = _constants(ctx)

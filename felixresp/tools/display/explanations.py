@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from felixresp.engine.ids import SEQ_MAX
 from felixresp.text.escaping import printable, reason_line, reason_text
 from felixresp.text.formatting import age, counted, due, timestamp
 from felixresp.tools.queries.details import (
@@ -234,7 +235,16 @@ def finished_part(position: Position, now: int) -> str:
         return "everything"
     if position.cursor == b"0-0":
         return "nothing yet"
-    return f"everything up to {entry_time(position.cursor, now)}"
+    return f"everything {up_to(position.cursor, now)}"
+
+
+def up_to(cursor: bytes, now: int) -> str:
+    """Describe the entries up to a cursor. It may be the next entry's ID less one,
+    whose sequence number means nothing to people."""
+    ms, _, sequence = cursor.partition(b"-")
+    if sequence == b"%d" % SEQ_MAX:
+        return f"before {entry_time(b'%d-0' % (int(ms) + 1), now)}"
+    return f"up to {entry_time(cursor, now)}"
 
 
 def entry_time(id_: bytes, now: int) -> str:

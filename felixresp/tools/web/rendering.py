@@ -53,6 +53,7 @@ class Rendering:
             "content": jobs.content,
             "due": formatting.due,
             "id_time": explanations.entry_time,
+            "up_to": explanations.up_to,
             "in_url": in_url,
             "iso": _iso,
             "minute": lambda ms: _clock(ms)[:5],

@@ -223,3 +223,26 @@ def test_reset_removes_only_its_settings_also_a_later_releases(pending: Driver) 
     pending.script("XGROUP CONFIG RESET s g colour GROUP-MAX-WAIT-MS")
 
     assert group.own_settings == {"max-attempts": "9"}
+
+
+@pytest.mark.parametrize(
+    ("line", "example"),
+    [
+        ("XGROUP CONFIG SET s g rate 10 1000", 'rate "10 1000"'),
+        ("XGROUP CONFIG SET s g rate 10 1000 key-rate 1 5", 'rate "10 1000"'),
+        ("XGROUP CONFIG SET s g max-attempts 3 backoff fixed 5", 'backoff "fixed 5"'),
+        ("XGROUP CONFIG SET s g backoff linear 1 9", 'backoff "linear 1 9"'),
+        ("CONFIG SET group-breaker 5 1000", 'group-breaker "5 1000"'),
+        ("XCRON SET s daily 0 9 * * * FIELDS f v", '"0 9 * * *"'),
+    ],
+)
+def test_a_value_of_several_words_is_shown_with_its_quotes(pending, line, example):
+    error = pending.error(line)
+
+    assert error.startswith("ERR syntax error")
+    assert error.endswith(example)
+
+
+@pytest.mark.parametrize("words", ["max-attempts 3 4", "rate fast and slow", "rate"])
+def test_quotes_are_not_advised_where_they_would_not_help(pending, words):
+    assert "quotes" not in pending.error(f"XGROUP CONFIG SET s g {words}")

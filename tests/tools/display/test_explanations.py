@@ -121,6 +121,7 @@ def test_work_says_what_follows(attempts_max: int, told: str) -> None:
     ("cursor", "tail", "told"),
     [
         (ID, b"1797907651204-7", "everything up to 02:47:31"),
+        (b"1-18446744073709551615", b"3-0", "everything before 2-0"),
         (ID, ID, "everything"),
         (b"0-0", ID, "nothing yet"),
         (b"0-0", b"0-0", "everything"),
