@@ -41,6 +41,7 @@ STREAM <key> [FULL [COUNT <count>]
 HELP
     Print this help.""",
 }
+_TO_DOCTOR = ("To see what is stuck and what to do, send XDOCTOR [key [group]].",)
 
 
 def help_row(name: str, group: str, since: str, category: str = "") -> Row:
@@ -48,11 +49,11 @@ def help_row(name: str, group: str, since: str, category: str = "") -> Row:
     return Row(f"{name}|HELP", _help, 2, traits, None, group, since, "O(1)", summary)
 
 
-def help_reply(name: str, rows: Iterable[Row]) -> Reply:
+def help_reply(name: str, rows: Iterable[Row], last: Iterable[str] = ()) -> Reply:
     lines = [f"{name} <subcommand> [<argument> ...], with one of these subcommands:"]
     for row in sorted(rows, key=lambda row: row.name.endswith(b"|help")):
         lines += row.syntax.partition("|")[2], f"    {row.summary}"
-    return [Simple(line.encode()) for line in lines]
+    return [Simple(line.encode()) for line in (*lines, *last)]
 
 
 def _help(ctx: Context, args: Args) -> Reply:
@@ -61,4 +62,5 @@ def _help(ctx: Context, args: Args) -> Reply:
         return [Simple(line) for line in _IN_MODE_REDIS[name].splitlines()]
     command = ctx.server.users.catalog.commands[name]
     rows = (each.row for each in command.subcommands.values())
-    return help_reply(command.name.decode().upper(), rows)
+    last = _TO_DOCTOR if name in (b"xgroup", b"xinfo") else ()
+    return help_reply(command.name.decode().upper(), rows, last)

@@ -43,6 +43,7 @@ from felixresp.commands.operations import (
     slowlog,
 )
 from felixresp.commands.reports import xcron, xfind, xoverview, xtasks, xworkers
+from felixresp.commands.reports.xdoctor import command as xdoctor
 from felixresp.commands.scripts import functions, scripts
 from felixresp.commands.streams import (
     configuration,
@@ -101,6 +102,7 @@ _ROWS = (
     *transactions.ROWS,
     *xcron.ROWS,
     *xdlq.ROWS,
+    *xdoctor.ROWS,
     *xfind.ROWS,
     *xgroup.ROWS,
     *xgroup_reports.ROWS,

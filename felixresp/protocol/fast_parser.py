@@ -115,3 +115,10 @@ def _canonical(request: Sequence[bytes]) -> bytes:
         parts.append(argument)
     parts.append(b"\r\n")
     return b"".join(parts)
+
+
+def read_reply(data: bytes) -> object:
+    """Decode one whole reply of felixresp's own, in RESP2 or RESP3."""
+    reader = hiredis.Reader()
+    reader.feed(data)
+    return reader.gets()

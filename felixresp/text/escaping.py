@@ -23,6 +23,7 @@ _JSON_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*"|[{}\[\]:,]|[^\s"{}\[\]:,]+')
 _MARKS_MAX = 4  # Combining marks per column; more would overlap adjacent lines.
 _ELLIPSIS = "…"
 _HEX_BYTES = 16
+_CLI_PLAIN = frozenset(range(32, 127)) - frozenset(b'"\\$`!')
 # Indentation budget for pretty-printed JSON: a base, plus spaces per input character.
 _INDENT_BASE, _INDENT_PER_CHAR = 4096, 16
 
@@ -180,3 +181,12 @@ def shell_quoted(data: bytes) -> str:
         for byte in data
     )
     return f"$'{''.join(safe)}'"
+
+
+def cli_quoted(data: bytes) -> str:
+    """Quote for the prompt of redis-cli, in a form that no shell would expand."""
+    text = printable(data)
+    if text.encode() == data and not {"'", "\\"} & set(text):
+        return f"'{text}'"
+    safe = (chr(byte) if byte in _CLI_PLAIN else f"\\x{byte:02x}" for byte in data)
+    return f'"{"".join(safe)}"'

@@ -172,16 +172,20 @@ def xoverview(ctx: Context, args: Args) -> Answer | Unfinished:
     if args and args.peek().upper() == DATABASES:
         args.token()
         return run_incrementally(other_databases(ctx, args))
+    return run_incrementally(overview_steps(ctx, args))
+
+
+def overview_steps(ctx: Context, args: Args) -> Steps:
     options = Options()
     while args:
         options.read(args.token(), args)
     overview = _Overview(ctx, options)
     if options.rows_of is not None:
-        return run_incrementally(overview.rows_of(options.rows_of))
+        return overview.rows_of(options.rows_of)
     # An older router passes an option that it does not know to a single shard.
     if options.by_queue and ctx.client.shard is not None and not options.figures:
         raise CommandError(_ONE_SHARD)
-    return run_incrementally(overview.run())
+    return overview.run()
 
 
 class _Overview:

@@ -20,7 +20,7 @@ def _names(text: bytes) -> frozenset[bytes]:
 # These concern all keys of a database.
 DATABASE_WIDE: Final = _names(
     b"dbsize flushdb keys randomkey scan xoverview"
-    b" xcron|overview xfind xtasks xworkers|get xworkers|list"
+    b" xcron|overview xdoctor xfind xtasks xworkers|get xworkers|list"
 )
 # A client of another database depends on its shard alone, and so asks only that one.
 _IN_DATABASE_0: Final = DATABASE_WIDE | _names(

@@ -50,7 +50,12 @@ class _Refused(Exception):
         self.reply = reply
 
 
-def overview(client: Caller, request: list[bytes]) -> Operation:
+def overview(
+    client: Caller, request: list[bytes], *, is_partial: bool = False
+) -> Operation:
+    """With ``is_partial``, or for a client that fails fast, the reply leaves out and
+    names the shards that are down."""
+    is_partial = is_partial or FAILS_FAST in client.notes
     options, args = Options(), Args(request, 1)
     try:
         while args:
@@ -60,7 +65,7 @@ def overview(client: Caller, request: list[bytes]) -> Operation:
     if options.figures or options.rows_of is not None:
         return replies.error(SYNTAX)
     try:
-        return (yield from _Overview(client, request, options).run())
+        return (yield from _Overview(client, request, options, is_partial).run())
     except CommandError as error:
         return replies.error(error.text)
     except _Refused as refused:
@@ -68,8 +73,11 @@ def overview(client: Caller, request: list[bytes]) -> Operation:
 
 
 class _Overview:
-    def __init__(self, client: Caller, request: list[bytes], options: Options) -> None:
+    def __init__(
+        self, client: Caller, request: list[bytes], options: Options, is_partial: bool
+    ) -> None:
         self._client, self._request, self._options = client, request, options
+        self._is_partial = is_partial
         # Any shard may have all rows of the page, and all that come before it.
         self._end = options.skip + options.count
         self._page_size = min(self._end, COUNT_MAX)
@@ -103,15 +111,14 @@ class _Overview:
                 merged[name] = yield from self._lists(answers, values)
             else:
                 merged[name] = _add(name, values, client.resp)
-        if FAILS_FAST in client.notes:
+        if self._is_partial:
             missing = [id_ for id_ in ids if id_ not in answers]
             merged[b"missing-shards"] = fail_fast.shard_rows(client, missing)
         return replies.map_of(merged, client.resp)
 
     def _ask_first(self) -> Steps[list[Call]]:
-        """Only a client that has asked for it gets a partial answer."""
         client, options, request = self._client, self._options, self._from(0)
-        if FAILS_FAST in client.notes:
+        if self._is_partial:
             return ask_answering(client, request)
         if options.key and not (options.by_queue or options.full):
             return ask_each(client, {client.shards.of_key(options.key): request})

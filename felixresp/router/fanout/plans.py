@@ -24,6 +24,7 @@ from felixresp.router.fanout.asking import (
     outcome,
     reported,
 )
+from felixresp.router.fanout.doctor import doctor
 from felixresp.router.fanout.info import info
 from felixresp.router.fanout.overview import overview
 from felixresp.router.fanout.reading import read_streams
@@ -149,6 +150,7 @@ PLANS: dict[bytes, Plan] = {
     b"slowlog|get": reports.slowlog,
     b"wait": _wait(replies.lowest),
     b"waitaof": _wait(reports.lowest_of_each),
+    b"xdoctor": doctor,
     b"xfind": all_streams.find,
     b"xoverview": overview,
 }

@@ -9,7 +9,7 @@ from felixresp.engine.rates import MINUTE_MS
 from tests.commands.lanes.jobs import Jobs
 
 GROUP = "group 'g' of stream 's'"
-DIED = "new dead letters; XDLQ LIST says why they died"
+DIED = "new dead letters; XDLQ LIST says why they died, and XDOCTOR what to do"
 LONG_CLAIMS = "visibility-timeout-ms 3600000"
 
 

@@ -42,6 +42,7 @@ HARMLESS = {
     "exec",
     "info",
     "xoverview",
+    "xdoctor",
     "xtasks",
     "xfind",
     "xworkers|list",

@@ -72,3 +72,14 @@ def test_the_rollback_takes_the_new_commands_from_the_manuals_users(tmp_path):
     assert users.count("+xjob|get") == 2
     assert "xaddonce" not in users
     assert "xjob|finish" not in users
+
+
+def test_the_rollback_takes_xdoctor_from_the_viewer_and_nothing_else(tmp_path):
+    with ServerProcess.start(tmp_path) as server:
+        shell = Shell(server.port)
+        shell.run(Page("operate/acl.md").blocks("sh", "The dashboard")[0])
+        before = shell.run("ACL LIST")
+
+        shell.run(*Page("upgrading/from-0.7.md").blocks("sh", "Roll back to 0.7.0"))
+
+        assert shell.run("ACL LIST") == before.replace(" +xdoctor", "") != before

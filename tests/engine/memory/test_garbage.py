@@ -14,6 +14,7 @@ import pytest
 
 from felixresp.commands.groups import xgroup_reports
 from felixresp.commands.reports import xoverview, xtasks, xworkers
+from felixresp.commands.reports.xdoctor import command as xdoctor
 from felixresp.engine.groups.stats.rate_sampler import RateSampler
 from felixresp.engine.groups.stored.eviction import evict_idle_groups
 from felixresp.engine.ids import format_id
@@ -264,7 +265,7 @@ def test_a_running_checkpoint_still_gets_the_whole_group(data, deletion, fails):
     [
         (xoverview, "XOVERVIEW"), (xworkers, "XWORKERS GET 9 c d"),
         (xgroup_reports, "XGROUP WORKERS s g"), (xgroup_reports, "XGROUP RETRIES s g"),
-        (xtasks, "XTASKS"),
+        (xtasks, "XTASKS"), (xdoctor, "XDOCTOR"), (xdoctor, "XDOCTOR s"),
     ],
 )  # fmt: skip
 def test_a_report_outlives_what_it_is_reading(monkeypatch, module, report, deletion):

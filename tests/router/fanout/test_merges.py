@@ -51,6 +51,9 @@ class Caller:
         call.reply = answer if call.failed else encode(answer, self.resp)
         return call
 
+    def ask_permission(self, shard, _request):
+        return self.ask(shard, [b"PING"])
+
     def tick(self, _awaited=()):
         return Call(0)
 

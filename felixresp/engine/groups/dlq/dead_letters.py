@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 TOO_LATE_MS: Final = 2**64  # Later than any letter's dead_ms.
 _HOUR_MS: Final = MINUTES * MINUTE_MS
-_DIED: Final = "new dead letters; XDLQ LIST says why they died"
+_DIED: Final = "new dead letters; XDLQ LIST says why they died, and XDOCTOR what to do"
 _id = attrgetter("id")
 _death_order = attrgetter("dead_ms", "id")
 _dead_ms = attrgetter("dead_ms")

@@ -170,5 +170,5 @@ def _warn_if_filling(group: Group) -> None:
         if ledger.group_log.admits(group, "at half of max-dead-letters"):
             ledger.notices.append(
                 f"{group} has {count} dead letters: with {limit} it will hand out no"
-                f" more; XDLQ LIST says why they died"
+                f" more; XDLQ LIST says why they died, and XDOCTOR what to do"
             )
