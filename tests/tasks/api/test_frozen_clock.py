@@ -83,11 +83,16 @@ def test_a_delay_in_the_outbox(server, tmp_path):
         assert hours(InlineWorker(app).run_until_empty()) == [("remind", 2)]
 
 
-def test_a_delay_follows_the_servers_clock(app, worker, client):
-    app.task(name="remind")(lambda: None).using(run_after=24 * HOUR).enqueue()
+def test_delays_and_times_follow_the_servers_clock(app, worker, client):
+    now = datetime.now(UTC)
+    waits = now + HOUR, 2 * HOUR, now + 23 * HOUR, 24 * HOUR
+    for name, run_after in zip("abcd", waits, strict=True):
+        app.task(name=name)(lambda: None).using(run_after=run_after).enqueue()
     client.execute_command("DEBUG ADVANCE", 20 * 3_600_000)
     try:
-        assert hours(worker.run_until_empty()) == [("remind", 4)]
+        ran = hours(worker.run_until_empty())
     finally:
         client.flushall()
         client.execute_command("DEBUG ADVANCE RESET")
+
+    assert ran == [("a", 0), ("b", 0), ("c", 3), ("d", 4)]
