@@ -15,7 +15,7 @@ from felixresp.text.labels import LABELS
 from tests.commands.clock import ClockedDriver
 
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
-_COMMAND = re.compile(r"    [^:]+: ((?:X[A-Z]+|LRANGE) .*)")
+_COMMAND = re.compile(r"[^:]+: ((?:X[A-Z]+|LINDEX) .*)")
 
 
 class Terminal(ClockedDriver):
@@ -76,8 +76,9 @@ def cli(request):
     return Terminal(request.param)
 
 
-def test_an_empty_and_a_healthy_server_get_one_line(cli):
-    assert cli.doctor() == ["No queues in this database"]
+def test_an_empty_and_a_healthy_server(cli):
+    assert cli.doctor()[0] == "No queues in this database"
+    assert cli.paste(cli.doctor(), "XOVERVIEW DATABASES")
     cli.queue(jobs=0)
     cli.queue("images", jobs=0)
 
@@ -145,6 +146,35 @@ def test_a_failing_job_is_taken_from_its_key(cli, failures):
     assert cli.poll() == [f"{cli.began_ms}-2"]
 
 
+def test_a_blocked_key_is_found_beside_a_busier_queue_and_an_older_job(cli):
+    cli.queue("busy", jobs=50)
+    cli.poll("busy")
+    cli.queue("paused")
+    cli.type("XGROUP PAUSE paused workers\nXADD mail 1-0 to bob")
+    cli.queue(settings="key-field to")
+    assert cli.poll() == ["1-0"]
+    cli.fail(f"FAIL IDS 1 {{}} DELAY {HOUR_MS}")
+
+    lines = cli.follow()
+
+    assert "XGROUP RETRIES 'mail' 'workers'" in commands(lines)
+    assert "XJOB DEADLETTER" in lines[-1]
+
+
+def test_a_stream_whose_worker_has_never_started_is_named(cli):
+    cli.type("XADD mail * to ann")
+
+    assert "start a worker" in cli.follow()[1]
+
+
+def test_a_second_troubled_group_is_not_hidden(cli):
+    cli.queue()
+    cli.fail("FATAL IDS 1 {}")
+    cli.type("XGROUP CREATE mail audit 0\nXGROUP PAUSE mail audit")
+
+    assert "XGROUP RESUME 'mail' 'audit'" in commands(cli.follow())
+
+
 TROUBLES = {
     "full": ("max-dead-letters 1 dead-letters-full block", "FATAL IDS 1 {}"),
     "overfull": ("max-dead-letters 1 dead-letters-full keep", "FATAL IDS 1 {}"),
@@ -184,6 +214,7 @@ def test_a_task_queue_without_a_group_and_an_unconsumed_list(cli):
     assert lines[0] == "2 of 3 queues need attention"
     assert lines[1] == "Not consumed: rq:queue:default (10 waiting)"
     assert lines[4] == "No group: mail (1 waiting)"
+    assert commands(lines)[-1] == "XDOCTOR 'log'"
     assert cli.doctor("rq:queue:default") == lines[1:4]
     assert cli.doctor("log")[0].startswith("No group: log")
     assert all(map(cli.type, commands(lines)))
@@ -218,13 +249,23 @@ def test_partitions_are_one_queue_and_the_command_names_the_stream(cli):
     assert commands(lines) == ["XGROUP RESUME 'mail:{1}' 'workers'"]
     assert cli.doctor("mail")[0].startswith("Paused: mail:{1} workers (3 waiting")
 
+    cli.type("XGROUP PAUSE mail:{2} workers")
+    assert cli.doctor()[2].startswith("    In 2 of 3 partitions")
+    assert len(commands(cli.follow())) == 2
 
-def test_many_retrying_jobs_are_a_failing_queue(cli):
-    cli.queue(jobs=12)
-    for _ in range(12):
-        cli.fail(f"FAIL IDS 1 {{}} DELAY {HOUR_MS}")
 
-    assert cli.doctor()[1].startswith(f"{LABELS['failing']}: mail workers (12 retrying")
+@pytest.mark.parametrize("keys", [["mail"], ["mail:{0}", "mail:{1}", "mail:{2}"]])
+def test_many_retrying_jobs_are_a_failing_queue_in_both_views(cli, keys):
+    for key in keys:
+        cli.queue(key, jobs=12 // len(keys))
+        for _ in range(12 // len(keys)):
+            cli.fail(f"FAIL IDS 1 {{}} DELAY {HOUR_MS}", key)
+
+    _, title, reason, _ = cli.doctor()
+
+    assert title.startswith(f"{LABELS['failing']}: mail workers (12 retrying")
+    assert "12 jobs" in reason
+    assert cli.follow()[0].startswith(LABELS["failing"])
 
 
 def test_one_group_of_very_many_and_a_missing_one(cli):

@@ -61,5 +61,6 @@ def test_the_plain_port_checks_the_permission_and_serves_any_database(node, clie
     client.call("ACL", "DELUSER", "doctor")
 
     client.call("SELECT", 3)
-    client.call("XADD", "log", "*", "f", "v")
+    client.call("XGROUP", "CREATE", "mail:{0}", "workers", 0, "MKSTREAM")
     assert client.call("XDOCTOR") == [b"1 queue is healthy"]
+    assert client.call("XDOCTOR", "mail")[0].startswith(b"Idle: mail:{0} workers")

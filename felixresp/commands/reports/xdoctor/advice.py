@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 
+from felixresp.commands.reports.xdoctor.rows import Fields, total
 from felixresp.job_format import GROUP
 from felixresp.text.escaping import cli_quoted, printable, reason_line, truncate
 from felixresp.text.formatting import age, counted, number
-
-Fields = dict[str, Any]
+from felixresp.text.labels import RUN_TWICE, UNCONSUMED
 
 _NAME_COLUMNS, _REASON_COLUMNS = 60, 200
 _COMMAND_BYTES_MAX = 4000  # redis-cli cuts a longer line.
 _IN_FLIGHT_MAX = 2**31 - 1
+_COUNTS = {
+    "waiting": "waiting",
+    "in-work": "running",
+    "delayed": "retrying",
+    "suspended": "suspended",
+    "dead-letters": "dead",
+}
 # By the state of a group, or by a limit that holds it back.
 _REASONS = {
     "full": "Delivery stops until some dead letters are redriven or discarded.",
@@ -23,7 +29,8 @@ _REASONS = {
     "unread": "No worker has polled {unpolled}. Start one, or check which stream, group"
     " and database it reads.",
     "nogroup": "No consumer group reads this task queue. Start a worker.",
-    "idle": "This user sees no consumer group on this stream.",
+    "idle": "No consumer group that this user may see reads this stream. If its"
+    " entries are jobs, start a worker.",
     "overdue": "Job {longest} has been running for {lasted}, while others wait.",
     "behind": "Jobs are enqueued faster than they are acknowledged.",
     "cap": "Running and retrying jobs have reached max-in-flight, so new ones wait.",
@@ -51,13 +58,26 @@ def shown(name: bytes) -> str:
     return truncate(printable(name[: 16 * _NAME_COLUMNS]), _NAME_COLUMNS)
 
 
-def offer(purpose: str, *words: str | bytes) -> str:
+def offer(purpose: str, *words: str | bytes, indent: str = "    ") -> str:
     """A line with a command to paste. Words that are bytes are users' names."""
     if sum(map(len, words)) <= _COMMAND_BYTES_MAX:
         line = " ".join(w if isinstance(w, str) else cli_quoted(w) for w in words)
         if len(line.encode()) <= _COMMAND_BYTES_MAX:
-            return f"    {purpose}: {line}"
-    return f"    {purpose} with another client: the name is too long for redis-cli."
+            return f"{indent}{purpose}: {line}"
+    return f"{indent}{purpose} with another client: the name is too long for redis-cli."
+
+
+def title(label: str, name: bytes, members: Sequence[Fields]) -> str:
+    """Name a group, with its counts in all these partitions."""
+    first = members[0]
+    totals = {word: total(members, field) for field, word in _COUNTS.items()}
+    counts = [f"{number(n)} {word}" for word, n in totals.items() if n] or ["no jobs"]
+    if first["name"] is None:
+        return f"{label}: {shown(name)} ({', '.join(counts)})"
+    counts.append(counted(max(one["workers"] for one in members), "worker"))
+    if first["state"] == "failing" and first["ran-twice"]:
+        label = RUN_TWICE
+    return f"{label}: {shown(name)} {shown(first['name'])} ({', '.join(counts)})"
 
 
 def reason(state: str, group: Fields, now_ms: int) -> str:
@@ -86,24 +106,19 @@ def _failing(group: Fields, now_ms: int) -> str:
     return f"Job {job} has been failing for {since}."
 
 
-def list_reason(row: Fields, now_ms: int) -> str:
-    if not row["unconsumed-since"]:
-        return f"{counted(row['blocked'], 'worker waits', 'workers wait')} for a job."
-    lasted = age(now_ms - row["unconsumed-since"])
-    return (
-        f"Nothing has been taken from this list for {lasted}."
-        " Its workers are missing, paused or all busy."
-    )
-
-
-def next_command(group: Fields) -> str:
-    """The one command for a group in the list of all queues."""
-    key, name = group["stream"]["key"], group["name"]
-    if name is None:
-        return offer("See its jobs", "XRANGE", key, "- + COUNT 10")
-    if group["state"] == "paused" and group["waiting"]:
-        return offer("Resume delivery", "XGROUP RESUME", key, name)
-    return offer("See what to do", "XDOCTOR", key, name)
+def about_list(row: Fields, now_ms: int) -> list[str]:
+    label, why = "List", f"It has {counted(row['blocked'], 'idle worker')}."
+    if since_ms := row["unconsumed-since"]:
+        label = UNCONSUMED
+        why = (
+            f"Nothing has been taken from this list for {age(now_ms - since_ms)}."
+            " Its workers are missing, paused or all busy."
+        )
+    return [
+        f"{label}: {shown(row['key'])} ({number(row['length'])} waiting)",
+        f"    {why}",
+        offer("See one of its jobs", "LINDEX", row["key"], "0"),
+    ]
 
 
 def troubled_job(group: Fields) -> bytes | None:
@@ -143,13 +158,9 @@ def _remedies(cause: str, group: Fields) -> Iterator[str]:
         limit = min(2 * (group["in-work"] + group["delayed"]), _IN_FLIGHT_MAX)
         setting = f"max-in-flight {limit}"
         yield offer("Raise the limit", "XGROUP CONFIG SET", *place, setting)
-    if cause in ("rate", "breaker"):
-        yield offer("See the setting", "XGROUP CONFIG GET", *place, cause)
     if cause == "failing" and group["ran-twice"]:
         setting = f"visibility-timeout-ms {group['advised-timeout']}"
         yield offer("Raise the timeout", "XGROUP CONFIG SET", *place, setting)
-    elif cause in ("failing", "breaker") and group["delayed"] > 1:
-        yield offer("See why jobs fail", "XGROUP RETRIES", *place)
 
 
 def about_job(key: bytes, group: bytes, job: Fields, now_ms: int) -> Iterator[str]:
@@ -170,6 +181,17 @@ def about_job(key: bytes, group: bytes, job: Fields, now_ms: int) -> Iterator[st
     if state == b"delayed" or (state == b"owed" and job["last-reason"]):
         purpose = "Make it a dead letter" + (", to free its key" if job["key"] else "")
         yield offer(purpose, "XJOB DEADLETTER", key, group, id_)
+
+
+def about_other_retries(group: Fields, job: Fields) -> Iterator[str]:
+    """XEXPLAIN names only one job, and another may be the one that blocks a key."""
+    if group["delayed"] > (job.get("state") == b"delayed"):
+        place = group["stream"]["key"], group["name"]
+        yield offer("See why jobs are retrying", "XGROUP RETRIES", *place)
+        yield (
+            "    With an ID from there, XJOB RUN retries a job now, and XJOB DEADLETTER"
+            " makes it a dead letter. Both take the stream, the group and the ID."
+        )
 
 
 def about_letters(group: Fields, oldest: Fields) -> Iterator[str]:
