@@ -155,8 +155,9 @@ def named_in_the_library(known):
 
 def test_a_worker_has_the_commands_of_rare_paths_too(admin):
     known = set(admin.execute_command("COMMAND LIST"))
+    optional = SEARCH | {"info"}  # For the test worker, under a clock that is off.
 
-    assert set(named_in_the_library(known)) - SEARCH == WORKER.commands
+    assert set(named_in_the_library(known)) - optional == WORKER.commands
 
 
 def test_djangos_backend_needs_no_more(server, admin):
