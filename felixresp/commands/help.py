@@ -41,7 +41,7 @@ STREAM <key> [FULL [COUNT <count>]
 HELP
     Print this help.""",
 }
-_TO_DOCTOR = ("To see what is stuck and what to do, send XDOCTOR [key [group]].",)
+_TO_DOCTOR = " To see what is stuck and what to do, send XDOCTOR [key [group]]."
 
 
 def help_row(name: str, group: str, since: str, category: str = "") -> Row:
@@ -49,11 +49,13 @@ def help_row(name: str, group: str, since: str, category: str = "") -> Row:
     return Row(f"{name}|HELP", _help, 2, traits, None, group, since, "O(1)", summary)
 
 
-def help_reply(name: str, rows: Iterable[Row], last: Iterable[str] = ()) -> Reply:
+def help_reply(name: str, rows: Iterable[Row], tip: str = "") -> Reply:
+    """``tip`` ends the last summary, so that names and summaries still alternate."""
     lines = [f"{name} <subcommand> [<argument> ...], with one of these subcommands:"]
     for row in sorted(rows, key=lambda row: row.name.endswith(b"|help")):
         lines += row.syntax.partition("|")[2], f"    {row.summary}"
-    return [Simple(line.encode()) for line in (*lines, *last)]
+    lines[-1] += tip
+    return [Simple(line.encode()) for line in lines]
 
 
 def _help(ctx: Context, args: Args) -> Reply:
@@ -62,5 +64,5 @@ def _help(ctx: Context, args: Args) -> Reply:
         return [Simple(line) for line in _IN_MODE_REDIS[name].splitlines()]
     command = ctx.server.users.catalog.commands[name]
     rows = (each.row for each in command.subcommands.values())
-    last = _TO_DOCTOR if name in (b"xgroup", b"xinfo") else ()
-    return help_reply(command.name.decode().upper(), rows, last)
+    tip = _TO_DOCTOR if name in (b"xgroup", b"xinfo") else ""
+    return help_reply(command.name.decode().upper(), rows, tip)

@@ -148,7 +148,8 @@ def test_help_lists_every_subcommand_and_ends_with_itself(
     assert title.startswith(f"{name.decode().upper()} <subcommand>")
     listed = {line.split()[0].lower().encode() for line in lines[::2]}
     assert listed == COMMANDS[name].subcommands.keys()
-    assert lines[-2:] == ["HELP", "    Lists the subcommands."]
+    assert lines[-2] == "HELP"
+    assert lines[-1].startswith("    Lists the subcommands.")
 
 
 def test_help_shows_a_subcommands_grammar_and_summary(driver: Driver) -> None:

@@ -9,6 +9,7 @@ from base64 import b64encode
 from contextlib import closing
 
 import pytest
+import redis
 from redis import Redis, RedisCluster
 from redis.sentinel import Sentinel
 
@@ -382,6 +383,8 @@ def test_the_tools_show_everything(server, admin, tools, mail, user):
         assert "Succeeded in busy" in reader.get("/search?q=2-0").text
     for command in commands:
         tools.look(f"felixresp {command}")
+    with redis.Redis.from_url(signed_in(server.url)) as person:
+        assert person.execute_command("XDOCTOR", "busy")
 
     assert denied(admin) == set()
     if user == "viewer":
