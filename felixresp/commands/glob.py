@@ -18,6 +18,7 @@ _COMPILED_BYTES_MAX = 64  # Longer patterns take longer to compile than to match
 
 _ESCAPED = re.compile(rb"\\(.)", re.DOTALL)
 _SPECIAL = re.compile(rb"[*?\[]")
+_GLOB_CHARACTERS = re.compile(rb"[*?\[\]\\]")
 
 Match = Callable[[bytes], object]
 
@@ -32,6 +33,11 @@ def matcher(pattern: bytes) -> Match:
 def matching(pattern: bytes, texts: Iterable[bytes]) -> list[bytes]:
     match = matcher(pattern)
     return [text for some in in_slices(texts) for text in some if match(text)]
+
+
+def exactly(name: bytes) -> bytes:
+    """Escape a name as a MATCH pattern that matches only that name."""
+    return _GLOB_CHARACTERS.sub(rb"\\\g<0>", name)
 
 
 def only_match(pattern: bytes) -> bytes | None:

@@ -22,12 +22,11 @@ class OutageWatch:
 
     def __init__(self, server: Server, now_ms: int) -> None:
         self._server = server
-        self.due_ms = now_ms + _CHECK_MS
-        self._checked_ms = self._alive_ms = now_ms
         self._stuck_seq = -1  # What was durable at the last check, if replies waited.
+        self.restart(now_ms)
 
     def restart(self, now_ms: int) -> None:
-        """The clock has been moved for a test, which is no stall."""
+        """Watch from this time on. A jump of DEBUG ADVANCE is no stall."""
         self.due_ms = now_ms + _CHECK_MS
         self._checked_ms = self._alive_ms = now_ms
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.commands.glob import exactly
 from felixresp.text.escaping import printable
 from felixresp.tools.display.databases import database_lines
 from felixresp.tools.display.hints import hint
 from felixresp.tools.queries.connection import Client
-from felixresp.tools.queries.overview import exactly
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.queries.reports.databases import databases_with
 from felixresp.tools.queries.reports.search import looks_like_job_id

@@ -21,6 +21,7 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.shards import ShardDown
 from felixresp.client.shortage_advice import advise
 from felixresp.client.shortages import ask_shortages
+from felixresp.commands.glob import exactly
 from felixresp.text.escaping import printable, truncate
 from felixresp.text.formatting import timestamp
 from felixresp.tools.display.databases import database_lines
@@ -34,13 +35,7 @@ from felixresp.tools.display.diagnosis import (
 )
 from felixresp.tools.display.explanations import pattern_line
 from felixresp.tools.queries.connection import Arg, Client
-from felixresp.tools.queries.overview import (
-    ListQueue,
-    Overview,
-    Stream,
-    ask_overview,
-    exactly,
-)
+from felixresp.tools.queries.overview import ListQueue, Overview, Stream, ask_overview
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.queries.queues.outages import require_whole
 from felixresp.tools.queries.queues.reasons import find_cause

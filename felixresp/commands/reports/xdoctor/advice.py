@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from felixresp.commands.reports.xdoctor.rows import Fields, total
+from felixresp.config import SETTINGS
 from felixresp.job_format import GROUP
 from felixresp.text.escaping import cli_quoted, printable, reason_line, truncate
 from felixresp.text.formatting import age, counted, number
@@ -12,7 +13,7 @@ from felixresp.text.labels import RUN_TWICE, UNCONSUMED
 
 _NAME_COLUMNS, _REASON_COLUMNS = 60, 200
 _COMMAND_BYTES_MAX = 4000  # redis-cli cuts a longer line.
-_IN_FLIGHT_MAX = 2**31 - 1
+_IN_FLIGHT_MAX = SETTINGS["group-max-in-flight"].high
 _COUNTS = {
     "waiting": "waiting",
     "in-work": "running",

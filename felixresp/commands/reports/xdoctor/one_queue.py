@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 
 from felixresp.commands.error_texts import CommandError
+from felixresp.commands.glob import exactly
 from felixresp.commands.reports.xdoctor import advice
 from felixresp.commands.reports.xdoctor.advice import offer, shown
 from felixresp.commands.reports.xdoctor.rows import (
@@ -26,7 +26,7 @@ _PARTITIONS_MAX = b"1024"
 
 def ask_overview(key: bytes) -> Requests[Fields]:
     """Its ``rows`` are read already, and include the partitions of that name."""
-    pattern = re.sub(rb"[*?\[\]\\]", rb"\\\g<0>", key)
+    pattern = exactly(key)
     overview = yield from ask(b"XOVERVIEW", b"MATCH", pattern, b"LISTS", b"FULL")
     rows = [fields(row) for row in overview["rows"]]
     if b"{" not in key:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named
 from felixresp.client.round_trips import RoundTrips
-from felixresp.tools.queries.overview import exactly
+from felixresp.commands.glob import exactly
 from felixresp.tools.queries.text_replies import as_bytes
 
 _NAMES = 3

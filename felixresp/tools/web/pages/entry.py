@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named, read_map
 from felixresp.client.shards import ShardDown
+from felixresp.commands.glob import exactly
 from felixresp.job_format import queue_of
 from felixresp.text.escaping import whole_characters
 from felixresp.tools.display.explanations import entry_state, long_reasons
@@ -19,7 +20,7 @@ from felixresp.tools.queries.details import Attempt, Description, EntryStory, Le
 from felixresp.tools.queries.finding import AmbiguousID
 from felixresp.tools.queries.history import find_record, read_history
 from felixresp.tools.queries.jobs import SUCCEEDED
-from felixresp.tools.queries.overview import exactly, read_overview
+from felixresp.tools.queries.overview import read_overview
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.steps import read_steps
 from felixresp.tools.web.pages.jobs import ambiguous, named_job, view_queue

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
+from felixresp.commands.glob import exactly
 from felixresp.text.escaping import printable
 from felixresp.tools.queries.lists import read_ends
-from felixresp.tools.queries.overview import exactly
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.web.visit import Message, Page, Visit
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from felixresp.client.errors import ReplyError
+from felixresp.commands.glob import exactly
 from felixresp.tools.display.diagnosis import (
     Finding,
     NextStep,
@@ -15,7 +16,7 @@ from felixresp.tools.display.diagnosis import (
 from felixresp.tools.display.explanations import pattern_line
 from felixresp.tools.display.problems import Problem, problems
 from felixresp.tools.queries.connection import Arg
-from felixresp.tools.queries.overview import Overview, exactly
+from felixresp.tools.queries.overview import Overview
 from felixresp.tools.queries.queues import affected, ask_queues
 from felixresp.tools.queries.queues.groups import as_description, describe_each
 from felixresp.tools.queries.queues.reasons import find_cause
