@@ -181,6 +181,29 @@ def test_the_page_shows_a_test_in_node(tmp_path: Path) -> None:
             assert "pass 1" in said
 
 
+@needs("node-redis")
+@pytest.mark.slow
+def test_the_test_in_node_empties_no_durable_server(tmp_path: Path) -> None:
+    (tmp_path / "jobs.test.js").write_text(*Page("guides/testing.md").blocks("js"))
+    with (
+        ServerProcess.start(tmp_path / "data") as server,
+        redis.Redis.from_url(server.url) as client,
+    ):
+        client.set("order", 1)
+        done = subprocess.run(
+            ["node", "--test", "jobs.test.js"],
+            cwd=tmp_path,
+            env=os.environ | {"NODE_PATH": NODE_MODULES, "REDIS_URL": server.url},
+            capture_output=True,
+            text=True,
+            timeout=WAIT_S,
+            check=False,
+        )
+
+        assert "--durability none" in done.stdout
+        assert client.exists("order")
+
+
 @pytest.mark.parametrize(
     "options", [(), pytest.param(("-n2",), marks=pytest.mark.slow)]
 )
