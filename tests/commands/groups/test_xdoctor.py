@@ -167,6 +167,18 @@ def test_a_stream_whose_worker_has_never_started_is_named(cli):
     assert "start a worker" in cli.follow()[1]
 
 
+def test_the_next_due_time_is_that_of_a_job_or_of_a_cron_schedule(cli):
+    cli.queue(jobs=0)
+    cli.type(f"XCFGSET mail DUE-FIELD due\nXADD mail * due +{2 * HOUR_MS}")
+    assert cli.doctor("mail")[-1] == "1 scheduled job; the next is due in 2 h."
+
+    cli.type("XCRON SET mail often '* * * * *' FIELDS to ann")
+
+    counts, _, wait = cli.doctor("mail")[-1].partition("; the next is due in ")
+    assert counts == "1 scheduled job and 1 cron schedule"
+    assert "h" not in wait
+
+
 def test_a_second_troubled_group_is_not_hidden(cli):
     cli.queue()
     cli.fail("FATAL IDS 1 {}")

@@ -218,10 +218,12 @@ def about_tasks(group: Fields) -> Iterator[str]:
 
 
 def about_schedule(streams: Sequence[Fields], now_ms: int) -> Iterator[str]:
-    if count := sum(one["scheduled"] for one in streams):
-        due_ms = min(one["next-due"] for one in streams if one["scheduled"])
-        jobs = counted(count, "job is", "jobs are")
-        yield f"{jobs} scheduled, and the next is due in {age(due_ms - now_ms)}."
+    """``next-due`` covers scheduled jobs and cron schedules alike."""
+    nouns = {"scheduled": "scheduled job", "cron-schedules": "cron schedule"}
+    totals = {noun: total(streams, field) for field, noun in nouns.items()}
+    counts = " and ".join(counted(n, noun) for noun, n in totals.items() if n)
+    if due_ms := [one["next-due"] for one in streams if one["next-due"]]:
+        yield f"{counts}; the next is due in {age(min(due_ms) - now_ms)}."
 
 
 def _failure(job: Fields) -> str:
