@@ -148,8 +148,10 @@ def test_help_lists_every_subcommand_and_ends_with_itself(
     assert title.startswith(f"{name.decode().upper()} <subcommand>")
     listed = {line.split()[0].lower().encode() for line in lines[::2]}
     assert listed == COMMANDS[name].subcommands.keys()
-    assert lines[-2] == "HELP"
-    assert lines[-1].startswith("    Lists the subcommands.")
+    summary = "    Lists the subcommands."
+    if name in (b"xgroup", b"xinfo"):
+        summary += " To see what is stuck and what to do, send XDOCTOR [key [group]]."
+    assert lines[-2:] == ["HELP", summary]
 
 
 def test_help_shows_a_subcommands_grammar_and_summary(driver: Driver) -> None:

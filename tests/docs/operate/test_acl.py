@@ -5,8 +5,11 @@ The jobs of the task API's users are in tests/tasks/worker/test_permissions.py.
 
 from __future__ import annotations
 
+import re
+import shlex
 from base64 import b64encode
 from contextlib import closing
+from itertools import chain
 
 import pytest
 import redis
@@ -384,7 +387,13 @@ def test_the_tools_show_everything(server, admin, tools, mail, user):
     for command in commands:
         tools.look(f"felixresp {command}")
     with redis.Redis.from_url(signed_in(server.url)) as person:
-        assert person.execute_command("XDOCTOR", "busy")
+        said = [
+            person.execute_command("XDOCTOR", key) for key in ("busy", "mail", "celery")
+        ]
+    looks = re.findall(r"See [^:]+: (.+)", b"\n".join(chain(*said)).decode())
+    assert {look.split()[0] for look in looks} >= {"XEXPLAIN", "XDLQ", "LINDEX"}
+    for look in looks:
+        assert admin.acl_dryrun("printed", *shlex.split(look)) == "OK", look
 
     assert denied(admin) == set()
     if user == "viewer":

@@ -148,6 +148,8 @@ def named_in_the_library(known):
                 node.args if isinstance(node, ast.Call) else getattr(node, "elts", [])
             )
             words = [str(getattr(part, "value", "")) for part in parts[:2]]
+            if (file.name, words) == ("testing.py", ["INFO", "server"]):
+                continue  # The test worker does without it if it is denied.
             if words and words[0].isupper():
                 both = "|".join(words).lower()
                 yield from {both if both in known else words[0].lower()} & known
@@ -155,9 +157,8 @@ def named_in_the_library(known):
 
 def test_a_worker_has_the_commands_of_rare_paths_too(admin):
     known = set(admin.execute_command("COMMAND LIST"))
-    optional = SEARCH | {"info"}  # For the test worker, under a clock that is off.
 
-    assert set(named_in_the_library(known)) - optional == WORKER.commands
+    assert set(named_in_the_library(known)) - SEARCH == WORKER.commands
 
 
 def test_djangos_backend_needs_no_more(server, admin):

@@ -40,6 +40,17 @@ def test_a_queue_tells_what_its_position_waits_for(
     assert "Jobs running on thumbs-7" in held.text
 
 
+def test_a_cursor_between_two_entries_is_told_by_the_next(
+    reader: Reader, redis: Redis
+) -> None:
+    for id_ in ("1-0", "2-0"):
+        redis.xadd("resize", {"job": id_}, id=id_)
+    redis.execute_command("XPOLL", "resize", "thumbs", "thumbs-1", "COUNT", 2)
+    redis.xack("resize", "thumbs", "1-0")
+
+    assert "all before 2-0" in reader.get(f"{PAGE}&group=thumbs").text
+
+
 def test_a_worker_that_is_gone_is_told(reader: Reader, redis: Redis) -> None:
     redis.execute_command("XGROUP", "CREATE", "resize", "thumbs", "0", "MKSTREAM")
     redis.execute_command("XGROUP", "CREATECONSUMER", "resize", "thumbs", "lost")
