@@ -37,6 +37,7 @@ from felixresp.server.net.addresses import (
     unlink_unix_socket,
 )
 from felixresp.server.net.client_info import address_of
+from felixresp.server.net.client_ports import ClientPorts
 from felixresp.server.net.event_loop import Loop
 from felixresp.server.probe_socket import answer_probes
 from felixresp.server.server import Server
@@ -199,7 +200,8 @@ async def _choose_store(
             relay = Relay(store, settings, clients, certificates)
             await relay.open(sockets)
             if shard is None:  # A shard's supervisor does this.
-                CutOffWatch(store, relay, settings, certificates).start()
+                ports = ClientPorts(sockets, settings)
+                CutOffWatch(store, relay, settings, certificates, ports).start()
             try:
                 await _stand_by(store, port_in(sockets[0].getsockname()), relay)
             finally:

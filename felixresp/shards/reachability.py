@@ -17,6 +17,7 @@ from felixresp.server.failover.peer_checks import (
     PeerChecks,
     report_fault,
 )
+from felixresp.server.net.client_ports import ClientPorts
 from felixresp.shards import placement
 from felixresp.shards.isolation import isolated_nodes
 from felixresp.storage.survey import Machine, Running, Survey, node_of
@@ -38,7 +39,11 @@ class _Peer:
 
 
 class Reachability:
-    """``wake`` is called when a successor has answered."""
+    """``wake`` is called when a successor has answered.
+
+    Only the ``router_ports`` ever refuse connections: a node gets its shards back by
+    answering at theirs.
+    """
 
     def __init__(
         self,
@@ -46,7 +51,9 @@ class Reachability:
         here: Machine,
         survey: Survey,
         wake: Callable[[], object],
+        router_ports: ClientPorts,
     ) -> None:
+        self._router_ports = router_ports
         self._checks = checks
         self._here = here
         self._wake = wake
@@ -183,7 +190,11 @@ class Reachability:
             self._cut_off = dict(zip(stale, found, strict=True))
             if sum(map(bool, found)) < len(survey.shards):  # It may be the last node.
                 found = [reason for reason in found if reason != ALONE]
-            report_fault(next(filter(None, found), "") or self._why_isolated())
+            cut_off, isolated = next(filter(None, found), ""), self._why_isolated()
+            report_fault(cut_off or isolated)
+            # A node that others cannot reach may still serve all its own clients.
+            lacks_shards = bool(isolated) and not self._reaches_all_primaries()
+            self._router_ports.refuse(bool(cut_off) or lacks_shards)
 
     def _is_stale(self, shard: int) -> bool:
         return seconds() > self._fresh_s[shard] + _STALE_S
@@ -203,8 +214,10 @@ class Reachability:
         survey, here = self._survey, self._here
         if here not in isolated_nodes(survey):
             return ""
-        owners = survey.owners()
-        if here in owners and owners.isdisjoint(self.unreachable()):
+        if here in survey.owners() and self._reaches_all_primaries():
             return ""
         node, peer = min(pair for pair in survey.unreachable if here in pair)
         return f"the node at {node} cannot reach the one at {peer}"
+
+    def _reaches_all_primaries(self) -> bool:
+        return self._survey.owners().isdisjoint(self.unreachable())

@@ -26,6 +26,7 @@ from felixresp.server.config_files.settings_rewrite import take_saved
 from felixresp.server.failover.peer_checks import PeerChecks
 from felixresp.server.full_gc import collect_daily
 from felixresp.server.net.addresses import bind_addresses, unlink_unix_socket
+from felixresp.server.net.client_ports import ClientPorts
 from felixresp.server.net.event_loop import backlog
 from felixresp.server.net.hosts import hosts
 from felixresp.server.probe_socket import Reply, answer_probes
@@ -177,8 +178,9 @@ class Supervisor:
         self._woken = asyncio.Event()
         needs_tls = settings.tls_port and settings.store
         self._certificates = Certificates(settings) if needs_tls else None
+        checks, ports = PeerChecks(self._certificates), ClientPorts(sockets, settings)
         self._reachability = reachability = Reachability(
-            PeerChecks(self._certificates), here, survey, self._woken.set
+            checks, here, survey, self._woken.set, ports
         )
         self.readiness = Readiness(self._children, self._needed, reachability.awaited)
         self._is_settled = True

@@ -7,7 +7,7 @@ from redis.exceptions import TimeoutError as NoReply
 
 from tests.cli.test_probes import why_not
 from tests.shards.network import SUBNET, SWITCH, Network, address_of
-from tests.shards.nodes import Node, key_in
+from tests.shards.nodes import Node, is_open, key_in
 from tests.support.needs import needs
 from tests.support.postgresql import Postgres, query
 from tests.support.server_process import HOST
@@ -69,6 +69,10 @@ class Cluster:
         with self.network.on(machine):
             return why_not("--ready", self.nodes[machine].url)
 
+    def refuses(self, machine):
+        with self.network.on(machine):
+            return not is_open(self.nodes[machine].port)
+
     def owner(self):
         ((host,),) = until(lambda: query(self.url, OWNER))
         return next(machine for machine in MACHINES if address_of(machine) == host)
@@ -111,6 +115,7 @@ def test_a_node_that_is_cut_off_serves_nothing_and_loses_nothing(cluster):
 
     until(lambda: "cut off from PostgreSQL" in cluster.why_unready(isolated))
     until(lambda: not any(map(cluster.why_unready, others)))
+    until(lambda: cluster.refuses(isolated))
 
     cluster.network.join(isolated)
     until(lambda: not cluster.why_unready(isolated))
@@ -134,6 +139,7 @@ def test_a_node_that_reaches_only_postgresql_gives_up_its_shards(cluster):
     with network.without_route(1, 2), network.without_route(1, 3):
         until(lambda: "cannot reach" in cluster.why_unready(1))
         cluster.produce(2, 3)
+        until(lambda: cluster.refuses(1))
         assert cluster.owner() != 1
         until(lambda: not any(map(cluster.why_unready, (2, 3))))
 

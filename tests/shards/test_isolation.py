@@ -8,6 +8,7 @@ from itertools import permutations
 import pytest
 
 from felixresp.server.failover.peer_checks import ALONE
+from felixresp.server.net.client_ports import ClientPorts
 from felixresp.shards.isolation import isolated_nodes
 from felixresp.shards.placement import next_handover, nodes_for
 from felixresp.shards.reachability import Reachability
@@ -15,6 +16,8 @@ from felixresp.storage.survey import Machine
 from tests.shards.simulation import Cluster
 from tests.shards.test_placement import A, B, survey
 from tests.support.waiting import Deadline, first_item
+
+NO_PORTS = ClientPorts([], None)
 
 
 @pytest.mark.parametrize(
@@ -91,7 +94,8 @@ def test_the_closed_port_of_one_primary_counts_until_it_opens(monkeypatch):
 
     async def scenario():
         firewall = Firewall(("b", 7001))
-        reachability = Reachability(firewall, A, survey("ab", "ba"), lambda: None)
+        seen = survey("ab", "ba")
+        reachability = Reachability(firewall, A, seen, lambda: None, NO_PORTS)
         running = asyncio.create_task(reachability.run())
         await until(lambda: reachability.unreachable() == [B])
 
@@ -123,7 +127,7 @@ def test_the_last_node_is_ready_while_it_has_any_postgresql(stale, fault, monkey
     monkeypatch.setattr("felixresp.shards.reachability.seconds", lambda: now_s)
     monkeypatch.setattr("felixresp.shards.reachability.report_fault", faults.put_nowait)
     seen = survey("ab", "ab")
-    reachability = Reachability(NobodyAnswers(), A, seen, wake=lambda: None)
+    reachability = Reachability(NobodyAnswers(), A, seen, lambda: None, NO_PORTS)
     now_s = 60
     reachability.follow(seen._replace(stale=stale))
 

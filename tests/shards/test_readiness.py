@@ -15,8 +15,9 @@ from redis import Redis
 
 from felixresp.server.failover import cut_off
 from felixresp.server.failover.peer_checks import PeerChecks
+from felixresp.server.net.client_ports import ClientPorts
 from tests.cli.test_probes import why_not
-from tests.shards.nodes import Node, key_in, owners, shards_list
+from tests.shards.nodes import Node, is_open, key_in, owners, shards_list
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
@@ -82,15 +83,21 @@ def test_only_an_outage_of_its_own_fails_the_probe(
     for _ in range(3):  # Each takes as long as one of the servers' own checks.
         assert not seems_to_serve(port)
         assert (unready(first), unready(second)) == ("", "")
+        assert is_open(first.port)
+        assert is_open(second.port)
 
     proxies[1].partitioned = False
     until(lambda: "it is cut off from PostgreSQL, and" in unready(first))
     assert not why_not("--live", first.url)
     until(lambda: not unready(second))
+    until(lambda: not is_open(first.port))
+    until(lambda: is_open(second.port))
+    assert not shards or is_open(first.shard_port(0))
 
     proxies[0].partitioned = False
     # A probe that meets its restart in place gets no reply, and has to be repeated.
     until(lambda: not why_not("--ready", first.url, 2))
+    until(lambda: seems_to_serve(first.port))
 
 
 def test_a_node_that_nobody_reaches_keeps_no_shard(stack, database, tmp_path):
@@ -107,6 +114,7 @@ def test_a_node_that_nobody_reaches_keeps_no_shard(stack, database, tmp_path):
     assert "handed over" not in good.log
     assert serves(good)
     assert not unready(good)
+    assert serves(bad)  # Its routers reach all shards, so they refuse no client.
 
     good.kill()
     until(lambda: not unready(bad) and serves(bad))
@@ -124,6 +132,7 @@ def test_a_standby_has_to_reach_its_primary(stack, database, tmp_path):
     reason = f"it cannot reach the primary at 127.0.0.2:{primary.port}"
     until(lambda: unready(standby) == reason)
     assert not unready(primary)
+    until(lambda: not is_open(standby.port))
 
     primary.kill()
     until(lambda: not unready(standby) and serves(standby))
@@ -146,7 +155,7 @@ def test_peers_are_still_asked_after_a_restart_in_place(tmp_path, monkeypatch):
         relay = SimpleNamespace(primary=None)
         faults = asyncio.Queue()
         monkeypatch.setattr(cut_off, "report_fault", faults.put_nowait)
-        watch = cut_off.CutOffWatch(store, relay, None, None)
+        watch = cut_off.CutOffWatch(store, relay, None, None, ClientPorts([], None))
         return first_item(faults, watch._keep_checking())
 
     monkeypatch.setattr(cut_off, "RESTART_ENVIRONMENT", inherited := {})

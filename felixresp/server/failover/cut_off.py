@@ -1,4 +1,5 @@
-"""Fail ``ping --ready`` while this server cannot serve clients and another one can.
+"""Fail ``ping --ready``, and refuse new connections, while this server cannot serve
+clients and another one can.
 
 This is for a primary or standby without shards. It has a thread of its own, because a
 primary's event loop may be blocked while it waits for PostgreSQL.
@@ -17,6 +18,7 @@ from felixresp.config import Settings
 from felixresp.log import RESTART_ENVIRONMENT
 from felixresp.server.failover.peer_checks import Address, PeerChecks, report_fault
 from felixresp.server.failover.relay import Relay
+from felixresp.server.net.client_ports import ClientPorts
 from felixresp.server.tls.certificates import Certificates
 from felixresp.storage.shared import SharedStore
 from felixresp.system.base_loop import BaseLoop
@@ -34,7 +36,9 @@ class CutOffWatch:
         relay: Relay,
         settings: Settings,
         certificates: Certificates | None,
+        ports: ClientPorts,
     ) -> None:
+        self._ports = ports
         self._store = store
         self._relay = relay
         self._settings = settings
@@ -65,7 +69,10 @@ class CutOffWatch:
                 own = filter(None, [self._relay.primary])
                 fault = await self._checks.why_cut_off(own, self._peers, fault)
                 self._reached_s = boot_seconds()
+                if boot_seconds() <= self._store.lease_until_s:
+                    fault = ""  # PostgreSQL came back during the check.
             report_fault(fault)
+            self._ports.refuse(bool(fault))
 
     async def _why_primary_is_unreachable(self) -> str:
         """A primary that outlasts its lease is alive, so the fault is on the way."""

@@ -53,7 +53,7 @@ class Acceptor:
                 sock, _address = listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError:  # Out of descriptors or buffer memory.
+            except OSError:  # Out of descriptors or memory, or see ClientPorts.
                 self._loop.remove_reader(listener)
                 self._loop.call_later(_PAUSE_S, self._resume, listener)
                 return

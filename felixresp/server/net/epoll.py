@@ -80,6 +80,7 @@ class Sockets:
         self._catch_up_began_ms = self._caught_up_ms = 0
         self.transports: list[SocketTransport | None] = []  # Indexed by descriptor.
         self._listeners: dict[int, socket.socket] = {}
+        self._paused_listeners: set[int] = set()  # They are not registered.
         self._handshakes: Handshakes | None = None  # Set if TLS is on.
         if server.certificates is not None:
             self._handshakes = Handshakes(server, server.certificates, self._admit)
@@ -95,7 +96,8 @@ class Sockets:
 
     def stop_listening(self) -> None:
         for fd, listener in self._listeners.items():
-            self.epoll.unregister(fd)
+            if fd not in self._paused_listeners:
+                self.epoll.unregister(fd)
             listener.close()
         self._listeners.clear()
         if self._handshakes is not None:
@@ -283,7 +285,7 @@ class Sockets:
                 sock, _ = listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError:  # Out of descriptors or buffer memory.
+            except OSError:  # Out of descriptors or memory, or see ClientPorts.
                 self._pause_accepts(listener)
                 return
             try:
@@ -310,13 +312,18 @@ class Sockets:
             return False
 
     def _pause_accepts(self, listener: socket.socket) -> None:
-        """Stop accepting briefly; epoll would report the pending clients at once."""
-        self.epoll.modify(listener.fileno(), 0)
-        self.loop.call_later(_ACCEPT_PAUSE_S, self._resume_accepts, listener)
+        """Stop accepting briefly. epoll would report the pending clients at once, and
+        a socket that does not listen even with an empty event mask."""
+        fd = listener.fileno()
+        if fd not in self._paused_listeners:
+            self._paused_listeners.add(fd)
+            self.epoll.unregister(fd)
+            self.loop.call_later(_ACCEPT_PAUSE_S, self._resume_accepts, fd)
 
-    def _resume_accepts(self, listener: socket.socket) -> None:
-        if listener.fileno() in self._listeners:
-            self.epoll.modify(listener.fileno(), _IN)
+    def _resume_accepts(self, fd: int) -> None:
+        self._paused_listeners.remove(fd)
+        if fd in self._listeners:
+            self.epoll.register(fd, _IN)
 
 
 class SocketTransport(Transport):
