@@ -141,6 +141,7 @@ async def _stop(server: Server, sockets: Sequence[socket], gc_tuner: GCTuner) ->
     set_unready(STOPPING)
     if isinstance(store, SharedStore):
         await store.retire()
+    await server.held_pops.before_stop()
     notify_stopping()
     began_ms = clock.now_ms()
     unlink_unix_socket(server.settings, sockets)
@@ -204,6 +205,9 @@ async def _choose_store(
                 CutOffWatch(store, relay, settings, certificates, ports).start()
             try:
                 await _stand_by(store, port_in(sockets[0].getsockname()), relay)
+            except asyncio.CancelledError:
+                await relay.before_stop()
+                raise
             finally:
                 relay.close()
     except StoreError as error:

@@ -5,8 +5,12 @@ then four fields:
 
     from a    client's address  kind           its local address  last
     standby   HOST:PORT         its port kind  HOST:PORT          the standby's ID
+    standby   -                 plain          -                  the standby's ID
     router    HOST:PORT         router         HOST:PORT          ID:FIRST-LAST VERSION
     shard     -                 bus            -                  -
+
+A standby that is about to stop names no client. It is greeted once it may close its
+clients' connections; see server/net/held_pops.py.
 
 A router names the client's ID and the slots that it expects; see router_link.py.
 """
@@ -17,6 +21,7 @@ from typing import Final
 
 ROUTER: Final = b"router"
 BUS: Final = b"bus"
+NO_CLIENT: Final = b"-"
 GREETING: Final = b"+\r\n"
 PREAMBLE_BYTES_MAX: Final = 256
 _START: Final = b"\0felixresp "  # No request begins like this.

@@ -12,7 +12,7 @@ from felixresp.router.router import Router
 from felixresp.server.full_gc import collect_daily
 from felixresp.server.net.event_loop import Loop
 from felixresp.server.tls.certificates import Certificates
-from felixresp.shards.child import Child
+from felixresp.shards.child import POPS_HELD, Child
 from felixresp.system.file_limit import raise_file_limit
 from felixresp.system.liveness import set_unready, watch_loop
 from felixresp.system.systemd import notify_ready, ping_watchdog
@@ -37,6 +37,11 @@ async def _serve(child: Child) -> None:
             child.take_saved_tls()
             certificates.reload(settings)
 
+    async def hold_pops() -> None:
+        await router.hold_pops()
+        child.tell(POPS_HELD)
+
+    child.on_hold_pops = lambda: asyncio.run_coroutine_threadsafe(hold_pops(), loop)
     stopped = asyncio.Event()
     loop.add_signal_handler(signal.SIGHUP, reload)
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -22,6 +22,7 @@ from felixresp.server.net.link_queue import LinkQueue
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.session import TLSSession
 from felixresp.shard_map import Shard
+from felixresp.system.descriptors import watch_link
 
 if TYPE_CHECKING:
     from felixresp.router.router import Router
@@ -171,7 +172,8 @@ class Dialer:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
             sock = stack.enter_context(socket.socket(family))
             sock.setblocking(False)
-            self._router.tune(sock)
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            watch_link(sock, self._router.settings.tcp_keepalive)
             await loop.sock_connect(sock, (host, port))
             receive = partial(loop.sock_recv, sock, _CHUNK_BYTES)
             send = partial(loop.sock_sendall, sock)

@@ -8,6 +8,7 @@ from felixresp.commands.command import Command
 from felixresp.commands.row import Flags
 from felixresp.commands.sharding.spread import FOR_ALL_SHARDS
 from felixresp.commands.table import COMMANDS
+from felixresp.server.net.held_pops import POPS
 from felixresp.slots import hash_slot
 
 NO_SLOT: Final = -1
@@ -60,6 +61,7 @@ class Route:
         self.reported = name in _REPORTED
         self.planned = name in FOR_ALL_SHARDS
         self.pops = Flags.BLOCKING in command.flags and name not in _NO_POPS
+        self.takes_job = name in POPS  # Unlike ``pops``, also without blocking.
         self.has_block = name in _WAIT_WITH_BLOCK
         self.evaluates = name.startswith(b"eval")
         # One reply, and no effect on routing.

@@ -30,6 +30,8 @@ DESCRIPTORS: Final = "FELIXRESP_SUPERVISOR"  # A variable: the file and the sock
 ASK_FOR_MAP: Final = "MAP=1"
 ASK_FOR_LIFE: Final = b"?"  # The supervisor sends it in place of a map.
 ALIVE: Final = "ALIVE"  # The answer. Its value is why the child is not ready.
+HOLD_POPS: Final = b"!"  # The same, to a router whose node is about to stop.
+POPS_HELD: Final = "POPS_HELD=1"  # The answer, once workers have saved their jobs.
 SAVED: Final = "SAVED"  # Its value names the settings that CONFIG REWRITE has saved.
 DATA_UNUSABLE: Final = 3  # The exit status of a shard whose fault is its own.
 MESSAGE_BYTES_MAX: Final = 128 * 1024
@@ -95,6 +97,7 @@ class Child:
         logging.getLogger().addHandler(LogHandler())
         self.map = ShardMap(())
         self._on_map: Callable[[], object] = lambda: None
+        self.on_hold_pops: Callable[[], object] = lambda: None  # On another thread.
         self._changed = Event()
         self._channel = socket.socket(fileno=channel)
         notify_through(self.tell)
@@ -137,8 +140,11 @@ class Child:
                 if message == ASK_FOR_LIFE:
                     when_alive(lambda unready: self.tell(f"{ALIVE}={unready}"))
                     continue
-                self.map = decode_map(message)
-                self._changed.set()
                 with suppress(RuntimeError):  # The loop is closed: the process exits.
-                    self._on_map()
+                    if message == HOLD_POPS:
+                        self.on_hold_pops()
+                    else:
+                        self.map = decode_map(message)
+                        self._changed.set()
+                        self._on_map()
         os._exit(1)

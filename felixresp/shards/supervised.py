@@ -23,7 +23,9 @@ from felixresp.shards.child import (
     ASK_FOR_LIFE,
     ASK_FOR_MAP,
     DESCRIPTORS,
+    HOLD_POPS,
     MESSAGE_BYTES_MAX,
+    POPS_HELD,
     SAVED,
     write_launch,
 )
@@ -60,6 +62,7 @@ class Supervised:
         self.report: Report | None = None  # The newest one, until it is taken.
         self.asked_to_stop = False
         self.asks_for_shutdown = False
+        self.awaits_saves = False  # A router, from HOLD_POPS until POPS_HELD.
         self.saved: list[str] | None = None  # By CONFIG REWRITE, until they are taken.
         self._wake = wake
         self._has_reported = False
@@ -102,6 +105,11 @@ class Supervised:
         """SIGHUP would end a child that has not set its handlers yet."""
         if self._has_reported:
             self._process.send_signal(signal.SIGHUP)
+
+    def hold_pops(self) -> None:
+        with suppress(OSError):
+            self._channel.send(HOLD_POPS)
+            self.awaits_saves = True
 
     def stop(self) -> None:
         if not self.asked_to_stop:
@@ -172,6 +180,9 @@ class Supervised:
             self.owns, self.report = True, Report(*json.loads(value))
         elif name == SAVED:
             self.saved = [*(self.saved or ()), *value.split()]
+            self._wake()
+        elif line == POPS_HELD:
+            self.awaits_saves = False
             self._wake()
         elif name == "SHUTDOWN":
             self.asks_for_shutdown = True

@@ -52,6 +52,7 @@ _SETTLE_S: Final = 3.0
 _HANDOVER_S: Final = 1.0  # New standbys wait so long for those of a node that leaves.
 _SUCCESSOR_S: Final = 4.0  # At a stop, a primary waits so long for a standby to start.
 _NAME_S: Final = 4.0  # A killed node's name is free after 3 s and its extra lease.
+_SAVES_S: Final = 1.0  # At a stop, the shards wait so long for a router's workers.
 _LEAVE_S: Final = 0.5
 _HUNG_STOP: Final = 3  # Times hung-primary-ms: less than service managers wait.
 _SAVE_TRIES: Final = 3
@@ -226,6 +227,9 @@ class Supervisor:
                 for id_ in self._wanted
                 if placement.nodes_for(self._survey, id_)[:1] == [self._here]
             }
+            for (kind, _), child in self._children.items():
+                if kind == "router" and child.ready:
+                    child.hold_pops()
             log_line(reason, "info")
             set_unready(STOPPING)
             notify_stopping()
@@ -293,12 +297,7 @@ class Supervisor:
                 self._take_saved(child.saved)
                 child.saved = None
         if self._stopping:
-            # Routers go last: they pass on the shards' last replies.
-            for id_, child in self._shards().items():
-                if not self._must_stay(id_, child):
-                    child.stop()
-            for child in () if self._shards() else self._children.values():
-                child.stop()
+            self._stop_children()
         else:
             if self._is_settled and seconds() <= self._surveyed_s + _GAP_S:
                 self._place()
@@ -307,6 +306,19 @@ class Supervisor:
         message = encode_map(placement.map_of(self._survey, self._here))
         for child in self._children.values():
             child.send_map(message)
+
+    def _stop_children(self) -> None:
+        """A worker may save its popped job in any shard, so none stops before that.
+        Routers go last: they pass on the shards' last replies."""
+        children = self._children.values()
+        awaits_saves = any(child.awaits_saves for child in children)
+        if awaits_saves and seconds() < self._stopped_s + _SAVES_S:
+            return
+        for id_, child in self._shards().items():
+            if not self._must_stay(id_, child):
+                child.stop()
+        for child in () if self._shards() else children:
+            child.stop()
 
     def _must_stay(self, id_: int, child: Supervised) -> bool:
         """At a stop, whether the shard would be left without a server. Its primary may

@@ -14,6 +14,7 @@ if IS_POSIX:
     import fcntl
 
 _SIOCOUTQNSD: Final = 0x894B
+_INT_MAX: Final = 2**31 - 1
 
 
 def is_writable(file: int) -> bool:
@@ -33,7 +34,9 @@ def unsent_bytes(file: int) -> int:
 
 
 def keep_alive(sock: socket.socket, seconds: int) -> None:
-    """Probe the peer after so many idle seconds."""
+    """Probe the peer after so many idle seconds; never with 0."""
+    if not seconds:
+        return
     with suppress(OSError):  # macOS refuses options once the peer has reset.
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in (
@@ -44,3 +47,13 @@ def keep_alive(sock: socket.socket, seconds: int) -> None:
         ):
             if hasattr(socket, name):
                 sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
+def watch_link(sock: socket.socket, seconds: int) -> None:
+    """Like ``keep_alive``, for a connection to another server. It also fails if a
+    request stays unacknowledged for as long, during which TCP sends no probes. That is
+    not for clients: it would disconnect one that is slow to read."""
+    keep_alive(sock, seconds)
+    if IS_LINUX:
+        timeout_ms = min(2000 * seconds, _INT_MAX)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)

@@ -43,7 +43,8 @@ def shard(number, of, clock=None, **settings):
 
 class RunningRouter:
     def __init__(self, shard_map, **settings):
-        self._loop, self._listener = Loop(), socket.create_server((HOST, 0))
+        host = settings.get("bind", HOST)
+        self._loop, self._listener = Loop(), socket.create_server((host, 0))
         self.port = self._listener.getsockname()[1]
         self.router = Router(self._loop, Settings(**settings), SECRET, shard_map, None)
         self.router.listen([self._listener])

@@ -13,6 +13,7 @@ from felixresp.commands.ports import PortKind
 from felixresp.protocol.preamble import (
     BUS,
     GREETING,
+    NO_CLIENT,
     PREAMBLE_BYTES_MAX,
     ROUTER,
     make_mark,
@@ -52,6 +53,10 @@ class RelayedConnection(Connection):
                 if words[1] == BUS and self._server.bus is not None:
                     self._to_bus = self._server.bus.accept(self)
                     return
+                if words[0] == NO_CLIENT:
+                    standby = words[3].decode()
+                    self._server.held_pops.before_standby_stops(standby, self._greet)
+                    return
                 self._apply_preamble(*words)
                 self._greet()
                 data = rest
@@ -64,6 +69,8 @@ class RelayedConnection(Connection):
             self._wake_if_told()
 
     def _greet(self) -> None:
+        if self.closing:
+            return
         if self._server.scripting.running is None:
             self.output.put(GREETING)
             self.output.flush()
@@ -121,3 +128,5 @@ class RelayedConnection(Connection):
         else:
             self.relayed = node.decode()
             self.redirected = self.port_kind is PortKind.CLUSTER
+            if self.relayed in self._server.held_pops.standbys:
+                self.hold_pops()

@@ -63,6 +63,7 @@ def _pop(
         keep_until_sent(
             ctx, value, PUT, put_words(pairs.members, pairs.scores), b"zadd"
         )
+    ctx.space.popped_ms = ctx.now_ms
     event = b"zpopmax" if highest else b"zpopmin"
     ctx.keyspace.edit(value, REMOVE, pairs.members, event)
     return pairs
