@@ -42,6 +42,7 @@ from felixresp.server.net.event_loop import Loop
 from felixresp.server.probe_socket import answer_probes
 from felixresp.server.server import Server
 from felixresp.server.tls.certificates import Certificates
+from felixresp.server.tls.local_links import bind_local
 from felixresp.shard_map import OwnShard
 from felixresp.storage.base import (
     Misplaced,
@@ -97,7 +98,9 @@ async def serve(
     clock = SystemClock()
     began_ns = clock.ns()
     try:
-        certificates = Certificates(settings) if settings.tls_port else None
+        certificates = None
+        if settings.tls_port:  # A shard's supervisor tests the links.
+            certificates = Certificates(settings, tests_links=shard is None)
         sockets = await (bind_shard_port if shard else bind_addresses)(settings)
     except InvalidSetting as error:
         raise StartError(str(error)) from None
@@ -121,7 +124,7 @@ async def serve(
         gc.freeze()
     _fit_maxclients(settings)  # maxclients may come from a host with a higher limit.
     warn_if_unprotected(server, sockets)
-    await server.listen(sockets)
+    await server.listen([*sockets, *(bind_local(settings) if shard else ())])
     for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, _on_stop_signal, server.stopped.set, number)
     gc_tuner = GCTuner()

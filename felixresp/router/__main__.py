@@ -27,7 +27,9 @@ async def _serve(child: Child) -> None:
     watch_loop()
     collect_daily()
     raise_file_limit(settings.maxclients * _FILES_PER_CLIENT)
-    certificates = Certificates(settings) if settings.tls_port else None
+    certificates = None
+    if settings.tls_port:  # The supervisor tests the links.
+        certificates = Certificates(settings, tests_links=False)
     router = Router(loop, settings, child.secret, child.map, certificates)
     child.follow(router.follow)
 

@@ -1,5 +1,6 @@
 """Open links: connect to a shard's primary, start TLS if it is on, send the preamble.
 
+With TLS, this node's own shards are reached through server/tls/local_links.py instead.
 While a shard does not answer, one link keeps trying, and the others wait for it.
 """
 
@@ -12,6 +13,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from felixresp.clock import seconds
 from felixresp.commands.ports import PortKind
 from felixresp.protocol.preamble import GREETING, ROUTER, make_preamble
 from felixresp.protocol.router_link import VERSION, decode_report
@@ -20,6 +22,7 @@ from felixresp.router.operation import HOLD_S
 from felixresp.server.net.hosts import own_address
 from felixresp.server.net.link_queue import LinkQueue
 from felixresp.server.tls.certificates import Certificates
+from felixresp.server.tls.local_links import connect_local
 from felixresp.server.tls.session import TLSSession
 from felixresp.shard_map import Shard
 from felixresp.system.descriptors import watch_link
@@ -30,6 +33,9 @@ if TYPE_CHECKING:
 _RETRY_S: Final = 0.05
 _CHUNK_BYTES: Final = 16 * 1024
 _GREETING_BYTES_MAX: Final = 16 * 1024
+_PROBE: Final = b"PING\r\n"
+_PLAIN: Final = PortKind.PLAIN.value.encode()
+_LOOPBACK: Final = b"127.0.0.1:0"
 
 
 class _Opened(NamedTuple):
@@ -71,6 +77,10 @@ class Dialer:
         self._router = router
         self._certificates = certificates
         self._own_host = own_address(router.settings.bind)
+        # A shard's Unix socket serves nothing without one.
+        self._probe_preamble = make_preamble(
+            router.secret, _LOOPBACK, _PLAIN, _LOOPBACK, ROUTER
+        )
         self._retrying: dict[int, asyncio.Event] = {}  # By shard; set when it ends.
         make_queue = partial(LinkQueue, has_tls=certificates is not None)
         self._queues: defaultdict[int, LinkQueue] = defaultdict(make_queue)
@@ -81,7 +91,8 @@ class Dialer:
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(HOLD_S):
-                    opened = await self._try(shard, b"PING\r\n")
+                    opened = await self._try(shard, _PROBE)
+                self._router.health.note_probe(shard)  # Also if its handshake failed.
                 if opened is not None:
                     opened.sock.close()
                     if not opened.greeting.startswith(b"-BUSY"):
@@ -149,43 +160,75 @@ class Dialer:
         shard = router.shards.map.by_id[id_]
         if not shard.processes:
             return None
-        host = router.shards.map.host_of(shard, self._own_host)
         with suppress(OSError):  # Includes TimeoutError.
             async with asyncio.timeout(None) as timeout:
                 with closing(_MapWatch(router, shard, timeout)):
-                    return await self._connect(host, shard.processes[0].port, opening)
+                    return await self._connect(shard, opening)
         return None
 
     def _preamble(self, link: Link, shard: Shard) -> bytes:
         client = link.client
         kind, last = ROUTER, b"%d:%d-%d %d" % (client.id, *self._slots(link), VERSION)
         if not shard.processes[0].supervised:
-            kind, last = PortKind.PLAIN.value.encode(), ROUTER
+            kind, last = _PLAIN, ROUTER
         secret = self._router.secret
         return make_preamble(secret, client.address, kind, client.local_address, last)
 
-    async def _connect(self, host: str, port: int, preamble: bytes) -> _Opened:
+    async def _connect(self, shard: Shard, opening: bytes) -> _Opened:
         """Raises OSError unless a greeting or an error comes: a standby, and a shard
         with other slots, close the connection."""
-        loop = self._router.loop
+        router, certificates = self._router, self._certificates
+        host = router.shards.map.host_of(shard, self._own_host)
+        address = host, shard.processes[0].port
+        sock = None
+        if certificates is not None and router.shards.map.is_local(shard):
+            sock = connect_local(*address)
         with ExitStack() as stack:
-            family = socket.AF_INET6 if ":" in host else socket.AF_INET
-            sock = stack.enter_context(socket.socket(family))
-            sock.setblocking(False)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            watch_link(sock, self._router.settings.tcp_keepalive)
-            await loop.sock_connect(sock, (host, port))
-            receive = partial(loop.sock_recv, sock, _CHUNK_BYTES)
-            send = partial(loop.sock_sendall, sock)
-            tls, greeting = None, b""
-            if self._certificates is not None:
-                tls = await self._certificates.connect(receive, send)
-            await send(preamble if tls is None else tls.encrypt(preamble))
-            while not greeting.endswith(b"\r\n"):
-                data = await receive()
-                if not data or len(greeting) > _GREETING_BYTES_MAX:
-                    raise ConnectionResetError
-                greeting += data if tls is None else tls.decrypt(data)
+            if sock is None:
+                sock = stack.enter_context(self._new_socket(host))
+                await router.loop.sock_connect(sock, address)
+            else:
+                stack.enter_context(sock)
+                certificates = None
+            opened = await self._exchange(shard.id, sock, certificates, opening)
             stack.pop_all()
+        return opened
+
+    def _new_socket(self, host: str) -> socket.socket:
+        sock = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
+        sock.setblocking(False)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        watch_link(sock, self._router.settings.tcp_keepalive)
+        return sock
+
+    async def _exchange(
+        self,
+        shard: int,
+        sock: socket.socket,
+        certificates: Certificates | None,
+        opening: bytes,
+    ) -> _Opened:
+        loop, health = self._router.loop, self._router.health
+        send, opened_s = partial(loop.sock_sendall, sock), seconds()
+
+        async def receive() -> bytes:
+            data = await loop.sock_recv(sock, _CHUNK_BYTES)
+            if data:
+                health.note_sign_of_life(shard, opened_s)
+            return data
+
+        tls = await certificates.connect(receive, send) if certificates else None
+        is_probe = opening == _PROBE
+        if is_probe and sock.family == socket.AF_UNIX:
+            opening = self._probe_preamble + _PROBE
+        await send(opening if tls is None else tls.encrypt(opening))
+        if is_probe:
+            health.note_probe(shard)
+        reply = b""
+        while not reply.endswith(b"\r\n") or (is_probe and reply == GREETING):
+            data = await receive()
+            if not data or len(reply) > _GREETING_BYTES_MAX:
+                raise ConnectionResetError
+            reply += data if tls is None else tls.decrypt(data)
         # A server without --shards greets before it applies protected mode.
-        return _Opened(sock, tls, greeting.removeprefix(GREETING) or GREETING)
+        return _Opened(sock, tls, reply.removeprefix(GREETING) or GREETING)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from felixresp.clock import seconds
@@ -33,9 +34,21 @@ class Health:
         self._probe = probe
         self._probes: dict[int, asyncio.Task[None]] = {}
         self._watched: set[Client] = set()
+        self._probed_s: dict[int, float] = {}  # By late shard: its first probe.
 
     def is_down(self, shard: int) -> bool:
         return shard in self.late and seconds() - self.late[shard] >= _DOWN_S
+
+    def note_sign_of_life(self, shard: int, opened_s: float) -> None:
+        """The shard has answered on a link that began to open at ``opened_s``. While it
+        works through a crowd that is ahead of the probe, it is only late. Later links
+        prove nothing: a shard whose commits stall still greets them."""
+        if shard in self.late and opened_s <= self._probed_s.get(shard, inf):
+            self.late[shard] = seconds()
+
+    def note_probe(self, shard: int) -> None:
+        """A probe was sent, or has failed."""
+        self._probed_s.setdefault(shard, seconds())
 
     def watch(self, client: Client) -> None:
         """Check the client's links at the next tick. One timer serves all clients."""
@@ -64,6 +77,7 @@ class Health:
 
     def _clear(self, shard: int) -> None:
         del self.late[shard], self._probes[shard]
+        self._probed_s.pop(shard, None)
 
     def close(self) -> None:
         self._watched.clear()  # Or the next tick could start another probe.

@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from felixresp.client.shards import FAIL_FAST, LIST_SHARDS
-from felixresp.clock import seconds
 from felixresp.commands.error_texts import CROSS_SLOT
 from felixresp.commands.sharding import spread
 from felixresp.protocol.probe import PROBE_TEXT
@@ -129,10 +128,9 @@ class Routing:
         self, shard: int, route: Route | None, request: list[bytes], reported: bool
     ) -> bool:
         client = self._client
-        if route is not None and route.takes_job and not self._in_multi:
-            if client.router.holds_pops:
-                return False
-            client.router.popped_s = seconds()
+        takes_job = route is not None and route.takes_job and not self._in_multi
+        if takes_job and not client.router.admit_pop():
+            return False
         link = client.switch_to(shard)
         if link is None:
             return False

@@ -13,6 +13,7 @@ from felixresp.system.support import IS_LINUX, IS_POSIX
 if IS_POSIX:
     import fcntl
 
+_SIOCOUTQ: Final = 0x5411
 _SIOCOUTQNSD: Final = 0x894B
 _INT_MAX: Final = 2**31 - 1
 
@@ -30,7 +31,11 @@ def unsent_bytes(file: int) -> int:
     """A socket's output that waits in the kernel; only Linux tells. Raises OSError."""
     if not IS_LINUX:
         return 0
-    return int.from_bytes(fcntl.ioctl(file, _SIOCOUTQNSD, bytes(4)), sys.byteorder)
+    try:
+        count = fcntl.ioctl(file, _SIOCOUTQNSD, bytes(4))
+    except OSError:  # A Unix socket only tells what its peer has not read.
+        count = fcntl.ioctl(file, _SIOCOUTQ, bytes(4))
+    return int.from_bytes(count, sys.byteorder)
 
 
 def keep_alive(sock: socket.socket, seconds: int) -> None:

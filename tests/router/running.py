@@ -14,6 +14,7 @@ from conformance.wire import Connection, ConnectionClosed, request
 from felixresp.config import Settings
 from felixresp.router.router import Router
 from felixresp.server.net.event_loop import Loop
+from felixresp.server.tls.certificates import Certificates
 from felixresp.shard_map import OwnShard, Process, ShardMap, even_shards
 from tests.server.running import RunningServer
 from tests.support.memory_store import MemoryStore
@@ -46,7 +47,9 @@ class RunningRouter:
         host = settings.get("bind", HOST)
         self._loop, self._listener = Loop(), socket.create_server((host, 0))
         self.port = self._listener.getsockname()[1]
-        self.router = Router(self._loop, Settings(**settings), SECRET, shard_map, None)
+        settings = Settings(**settings, port=self.port)
+        certificates = Certificates(settings) if settings.tls_cert_file else None
+        self.router = Router(self._loop, settings, SECRET, shard_map, certificates)
         self.router.listen([self._listener])
         self._stopped = asyncio.Event()
         self._thread = threading.Thread(target=self._run)

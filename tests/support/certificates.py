@@ -29,7 +29,7 @@ class Authority:
         subject = "-subj", f"/CN={name}", "-addext", "keyUsage=critical,keyCertSign"
         run_openssl("req", "-x509", *_KEY, *files, *subject)
 
-    def issue(self, name: str) -> Identity:
+    def issue(self, name: str, *, for_clients: bool = True) -> Identity:
         """Files with these names are replaced."""
         certificate, key = (self._directory / f"{name}.{x}" for x in ("crt", "key"))
         subject = "-subj", f"/CN={name}", "-addext", f"subjectAltName=IP:{HOST}"
@@ -41,8 +41,9 @@ class Authority:
             "-addext",
             "basicConstraints=CA:FALSE",
         )
+        usage = () if for_clients else ("-addext", "extendedKeyUsage=serverAuth")
         files = "-keyout", key, "-out", certificate
-        run_openssl("req", "-x509", *_KEY, *subject, *issuer, *files)
+        run_openssl("req", "-x509", *_KEY, *subject, *issuer, *usage, *files)
         return Identity(certificate, key)
 
     def expire(self, identity: Identity) -> None:

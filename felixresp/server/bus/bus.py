@@ -126,7 +126,7 @@ class Bus:
             for first in shard.processes[:1]:
                 host = own.map.host_of(shard, own_address(server.settings.bind))
                 address = host, first.port
-            self._links[shard.id].follow(address)
+            self._links[shard.id].follow(address, is_local=own.map.is_local(shard))
         server.channels.has_other_shards = bool(self._links)
         self._note_event_interest()
 

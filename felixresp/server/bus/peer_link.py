@@ -18,6 +18,7 @@ from felixresp.server.bus.frames import Frame, read_frame
 from felixresp.server.bus.user_sync import UserSync
 from felixresp.server.net.links import Reader, Refused, open_link
 from felixresp.server.tls.certificates import Certificates
+from felixresp.server.tls.local_links import connect_local
 
 BUFFER_BYTES_MAX: Final = 32 * MiB
 _MESSAGE_BYTES: Final = 150  # Overhead of a waiting message.
@@ -63,6 +64,7 @@ class PeerLink:
         self._on_answer = on_answer
         self._loop = asyncio.get_running_loop()
         self._address: tuple[str, int] | None = None
+        self._is_local = False
         self._waiting: deque[Published] = deque()
         self._waiting_bytes = 0
         self._is_sending = False
@@ -90,8 +92,10 @@ class PeerLink:
         if self._asked_s is None:
             self._asked_s = self._loop.time()
 
-    def follow(self, address: tuple[str, int] | None) -> None:
-        """Connect to the primary's address, or wait for one."""
+    def follow(self, address: tuple[str, int] | None, *, is_local: bool) -> None:
+        """Connect to the primary's address, or wait for one. ``is_local``: it runs on
+        this node."""
+        self._is_local = is_local
         if self._task is None or address != self._address:
             self.close()
             self._address = address
@@ -146,11 +150,14 @@ class PeerLink:
 
     async def _connect(self, host: str, port: int) -> None:
         async with asyncio.timeout(_CONNECT_S):
-            connection = await asyncio.open_connection(host, port)
+            certificates = self._certificates
+            if certificates and self._is_local and (sock := connect_local(host, port)):
+                connection = await asyncio.open_connection(sock=sock)
+                certificates = None
+            else:
+                connection = await asyncio.open_connection(host, port)
             self.is_absent = False
-            reader, writer = await open_link(
-                connection, self._preamble, self._certificates
-            )
+            reader, writer = await open_link(connection, self._preamble, certificates)
         try:
             while True:
                 await self._exchange(reader, writer.write)

@@ -7,6 +7,7 @@ client.
 from __future__ import annotations
 
 from asyncio import StreamReader
+from socket import AF_UNIX
 from typing import TYPE_CHECKING
 
 from felixresp.commands.ports import PortKind
@@ -21,6 +22,7 @@ from felixresp.protocol.preamble import (
 from felixresp.protocol.router_link import VERSION, WAKE
 from felixresp.server.net import routed
 from felixresp.server.net.connection import Connection
+from felixresp.server.tls.local_links import has_same_user
 
 if TYPE_CHECKING:
     from felixresp.server.server import Server
@@ -33,40 +35,57 @@ class RelayedConnection(Connection):
         # Input buffered until the client is identified.
         self._first: bytes | None = b""
         self._to_bus: StreamReader | None = None
+        self._is_local_link = False  # It has come past TLS, so it needs the secret.
+
+    def connection_made(self, raw: object) -> None:
+        super().connection_made(raw)
+        sock = self.transport.get_extra_info("socket")
+        if self.shard is not None and sock.family == AF_UNIX:
+            self._is_local_link = True
+            if not has_same_user(sock):
+                self.kill()
 
     def data_received(self, data: bytes, began_ns: int = 0) -> None:
         if self._first is not None:
             if self._to_bus is not None:
                 self._to_bus.feed_data(data)
                 return
-            data = self._first + data
-            if data[: len(self._mark)] == self._mark[: len(data)]:
-                line, end, rest = data.partition(b"\r\n")
-                if not end and len(data) < PREAMBLE_BYTES_MAX:
-                    self._first = data
-                    return
-                words = line[len(self._mark) :].split(b" ")
-                if words[1] == ROUTER:  # It sends nothing before it is greeted.
-                    self.link_version = min(int((*words, b"1")[4]), VERSION)
-                    self._become_link(words[0], words[2], words[3])
-                    return
-                if words[1] == BUS and self._server.bus is not None:
-                    self._to_bus = self._server.bus.accept(self)
-                    return
-                if words[0] == NO_CLIENT:
-                    standby = words[3].decode()
-                    self._server.held_pops.before_standby_stops(standby, self._greet)
-                    return
-                self._apply_preamble(*words)
-                self._greet()
-                data = rest
-            self._first, began_ns = None, 0
+            requests = self._identify(self._first + data)
+            if requests is None:
+                return
+            self._first, data, began_ns = None, requests, 0
             self.enforce_protected_mode()
             if not data:
                 return
         super().data_received(data, began_ns)
         if self.waiter is not None and self.router_mark is not None:
             self._wake_if_told()
+
+    def _identify(self, data: bytes) -> bytes | None:
+        """Take the preamble, if there is one. Returns the rest of a client's input;
+        None if the preamble is incomplete, or if no request follows it."""
+        if data[: len(self._mark)] != self._mark[: len(data)]:
+            if not self._is_local_link:
+                return data
+            self.kill()
+            return None
+        line, end, rest = data.partition(b"\r\n")
+        if not end and len(data) < PREAMBLE_BYTES_MAX:
+            self._first = data
+            return None
+        words, server = line[len(self._mark) :].split(b" "), self._server
+        if words[1] == ROUTER:  # It sends nothing before it is greeted.
+            self.link_version = min(int((*words, b"1")[4]), VERSION)
+            self._become_link(words[0], words[2], words[3])
+        elif words[1] == BUS and server.bus is not None:
+            self._to_bus = server.bus.accept(self)
+        elif words[0] == NO_CLIENT:
+            server.held_pops.before_standby_stops(words[3].decode(), self._greet)
+        else:
+            self._apply_preamble(*words)
+            self._greet()
+            return rest
+        return None
 
     def _greet(self) -> None:
         if self.closing:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from felixresp.config import InvalidSetting, Settings
-from felixresp.server.tls.certificates import read_contexts
+from felixresp.server.tls.certificates import Certificates, read_contexts
 from tests.support.certificates import Authority, Identity, run_openssl
 from tests.support.needs import needs
 
@@ -132,3 +132,40 @@ def test_protocols_are_named_as_in_redis(given: str, taken: str) -> None:
 def test_protocols_that_can_be_broken_are_refused() -> None:
     with pytest.raises(InvalidSetting, match=r"TLSv1\.2 TLSv1\.3"):
         Settings().set("tls-protocols", "TLSv1.1 TLSv1.2")
+
+
+@pytest.mark.parametrize("protocol", ["TLSv1.2", "TLSv1.3"])
+@pytest.mark.parametrize(
+    ("fault", "auth_clients", "setting"),
+    [
+        ("", "yes", ""),
+        ("for servers only", "no", ""),
+        ("for servers only", "yes", "--tls-auth-clients no"),
+        ("for servers only", "optional", "--tls-auth-clients no"),
+        ("of another authority", "no", "--tls-ca-cert-file"),
+        ("expired", "no", "--tls-cert-file"),
+    ],
+)
+def test_what_other_servers_would_refuse_is_logged_at_a_start_and_a_reload(
+    fault, auth_clients, setting, protocol, tmp_path, capsys
+):
+    authority = Authority(tmp_path)
+    issuer = Authority(tmp_path, "other") if "another" in fault else authority
+    identity = issuer.issue("server", for_clients="servers only" not in fault)
+    if fault == "expired":
+        authority.expire(identity)
+    settings = Settings(
+        store="postgresql://",
+        tls_cert_file=str(identity.certificate),
+        tls_key_file=str(identity.key),
+        tls_ca_cert_file=str(authority.file),
+        tls_auth_clients=auth_clients,
+        tls_protocols=protocol,
+    )
+
+    Certificates(settings).reload(settings)
+
+    log = capsys.readouterr().err
+    errors = [line for line in log.splitlines() if " error " in line]
+    assert [line.endswith(setting) for line in errors] == [True] * (2 if setting else 0)
+    assert "was read again" in log
