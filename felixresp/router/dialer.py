@@ -77,7 +77,7 @@ class Dialer:
         self._router = router
         self._certificates = certificates
         self._own_host = own_address(router.settings.bind)
-        # A shard's Unix socket serves nothing without one.
+        # A shard's Unix socket serves nothing without a preamble.
         self._probe_preamble = make_preamble(
             router.secret, _LOOPBACK, _PLAIN, _LOOPBACK, ROUTER
         )
@@ -177,29 +177,24 @@ class Dialer:
     async def _connect(self, shard: Shard, opening: bytes) -> _Opened:
         """Raises OSError unless a greeting or an error comes: a standby, and a shard
         with other slots, close the connection."""
-        router, certificates = self._router, self._certificates
-        host = router.shards.map.host_of(shard, self._own_host)
-        address = host, shard.processes[0].port
-        sock = None
-        if certificates is not None and router.shards.map.is_local(shard):
-            sock = connect_local(*address)
+        router, shard_map = self._router, self._router.shards.map
+        host, port = shard_map.host_of(shard, self._own_host), shard.processes[0].port
+        is_local, certificates = shard_map.is_local(shard), self._certificates
         with ExitStack() as stack:
-            if sock is None:
-                sock = stack.enter_context(self._new_socket(host))
-                await router.loop.sock_connect(sock, address)
-            else:
+            if certificates and is_local and (sock := connect_local(host, port)):
                 stack.enter_context(sock)
                 certificates = None
+            else:
+                family = socket.AF_INET6 if ":" in host else socket.AF_INET
+                sock = stack.enter_context(socket.socket(family))
+                sock.setblocking(False)
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                if not is_local:
+                    watch_link(sock, router.settings.tcp_keepalive)
+                await router.loop.sock_connect(sock, (host, port))
             opened = await self._exchange(shard.id, sock, certificates, opening)
             stack.pop_all()
         return opened
-
-    def _new_socket(self, host: str) -> socket.socket:
-        sock = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
-        sock.setblocking(False)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        watch_link(sock, self._router.settings.tcp_keepalive)
-        return sock
 
     async def _exchange(
         self,
@@ -208,6 +203,8 @@ class Dialer:
         certificates: Certificates | None,
         opening: bytes,
     ) -> _Opened:
+        """Start TLS if there are ``certificates``, send ``opening``, and read the
+        greeting or the probe's reply."""
         loop, health = self._router.loop, self._router.health
         send, opened_s = partial(loop.sock_sendall, sock), seconds()
 

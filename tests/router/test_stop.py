@@ -59,3 +59,24 @@ def test_a_client_in_its_tls_handshake_is_disconnected(tmp_path):
     with router_without_a_shard(certificates) as (runner, router, client):
         assert runner.run(tasks_after_stop(router)) == set()
         assert client.recv(1) == b""
+
+
+def test_a_stop_waits_for_workers_although_pops_are_held_already(monkeypatch):
+    async def stop_twice(router):
+        assert router.admit_pop()
+        tasks = [
+            asyncio.create_task(stop()) for stop in (router.hold_pops, router.stop)
+        ]
+        for _ in range(10):
+            await asyncio.sleep(0)
+        assert not router.admit_pop()
+        for task in tasks:
+            assert task.cancel()  # It was still waiting.
+        return [client.closed for client in router._clients.values()]
+
+    monkeypatch.setattr("felixresp.router.router.SAVE_S", WAIT_S)
+    monkeypatch.setattr("felixresp.router.router.RECENT_POP_S", WAIT_S)
+    with router_without_a_shard() as (runner, router, _):
+        assert runner.run(stop_twice(router)) == [False]
+        for client in list(router._clients.values()):
+            client.close()

@@ -27,7 +27,7 @@ _STANDBY_EXIT_S: Final = 10.0
 
 
 def is_pop(connection: Connection, request: list[bytes]) -> bool:
-    """A transaction or a script can save its job in the same step, so it is none."""
+    """False in MULTI: a transaction can save its job in the same step."""
     return connection.queued is None and request[0].lower() in POPS
 
 
@@ -70,7 +70,7 @@ class HeldPops:
         for connection in connections:
             connection.hold_pops()
         since_pop_s = (server.clock.now_ms() - server.space.popped_ms) / 1000
-        if connections and since_pop_s < RECENT_POP_S:
+        if since_pop_s < RECENT_POP_S:
             await self._until_replies_have_left()
             await asyncio.sleep(SAVE_S)
 

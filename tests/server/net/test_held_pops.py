@@ -125,19 +125,15 @@ def test_a_transaction_and_a_script_may_pop(running):
     assert client.call("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "list") == b"b"
 
 
-@pytest.mark.parametrize("popped", ["never", "long ago", "by a client that has left"])
+@pytest.mark.parametrize("popped", ["never", "long ago"])
 def test_a_stop_without_such_workers_does_not_wait(running, popped, monkeypatch):
     monkeypatch.setattr(held_pops, "SAVE_S", 2 * WAIT_S)
     client = running.connect()
     fill(client)
     assert client.call("RPOP", "empty") is None
-    if popped != "never":
-        client.call("RPOP", "list")
     if popped == "long ago":
+        client.call("RPOP", "list")
         monkeypatch.setattr(held_pops, "RECENT_POP_S", 0)
-    elif popped != "never":
-        client.close()
-        running.until(lambda server: not server.connected)
 
     assert hold(running).result(WAIT_S) is None
 
