@@ -88,9 +88,9 @@ def violations(
     yield from _lost(history, final)
     yield from history.jobs.violations(final.jobs)
     yield from final.half_done
-    yield from _returned(history.polls, history.acks)
-    yield from _early(history.polls, events, visibility_ms)
-    yield from _finished_twice(history.acks)
+    yield from delivered_after_ack(history.polls, history.acks)
+    yield from delivered_while_claimed(history.polls, events, visibility_ms)
+    yield from finished_twice(history.acks)
     yield from _skipped(history, final)
     if final.pending:
         yield f"{final.pending} entries are still pending"
@@ -117,7 +117,7 @@ def _lost(history: History, final: Final) -> Iterator[str]:
             yield f"{payload.decode()} is there {count} times"
 
 
-def _returned(polls: Iterable[Poll], acks: Iterable[Ack]) -> Iterator[str]:
+def delivered_after_ack(polls: Iterable[Poll], acks: Iterable[Ack]) -> Iterator[str]:
     """An answer of 0 also means finished: only what was received is ever acked."""
     finished_ns: dict[bytes, int] = {}
     for ack in acks:
@@ -130,7 +130,7 @@ def _returned(polls: Iterable[Poll], acks: Iterable[Ack]) -> Iterator[str]:
                 yield f"{entry_id.decode()} was handed out after its ack was answered"
 
 
-def _early(
+def delivered_while_claimed(
     polls: Iterable[Poll], events: Iterable[Event], visibility_ms: int
 ) -> Iterator[str]:
     """A claim stands for its time, unless the server that knew of it crashed."""
@@ -158,7 +158,7 @@ def _early(
                 )
 
 
-def _finished_twice(acks: Iterable[Ack]) -> Iterator[str]:
+def finished_twice(acks: Iterable[Ack]) -> Iterator[str]:
     finished = Counter(ack.entry_id for ack in acks if ack.answer == 1)
     for entry_id, count in finished.items():
         if count > 1:

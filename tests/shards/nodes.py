@@ -21,6 +21,7 @@ from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
 
 _READY = re.compile(r"\) ready on \S+?:(\d+)")
+_READY_WITHOUT_SHARDS = re.compile(r"(?:ready|standing by) on \S+?:(\d+)")
 _ROLE = re.compile(r"(router|_process)[\0 ](\d+)[\0\n]\Z")
 _ROWS = range(9216, 11_000 - 32, 32)  # Below the ports of free_port().
 
@@ -73,7 +74,8 @@ def owners(url):
 
 class Node:
     """Ready when it is made; killed when the ``with`` block ends. Its ports stay the
-    same over restarts. ``store`` is the URL of a PostgreSQL without a standby."""
+    same over restarts. ``store`` is the URL of a PostgreSQL without a standby. With
+    no ``shards`` it is one server, which may be standing by when it is made."""
 
     def __init__(  # noqa: PLR0913
         self,
@@ -86,10 +88,12 @@ class Node:
         file=None,
         wrapper=(),
         fork=True,
+        port=0,
     ):
         self.wrapper = wrapper  # It goes before the command.
         self._fork = fork
-        self.port = free_port()
+        self._ready = _READY if shards else _READY_WITHOUT_SHARDS
+        self.port = port or free_port()
         self.redirect_port, self._guard = reserve_ports()
         self.command = [
             sys.executable,
@@ -114,7 +118,7 @@ class Node:
         if self.server is not None:
             self._earlier += self.server.lines
         command = [*self.wrapper, *self.command]
-        self.server = ServerProcess(command, _READY, fork=self._fork)
+        self.server = ServerProcess(command, self._ready, fork=self._fork)
 
     def shard_port(self, shard):
         return self.redirect_port + shard
@@ -139,6 +143,13 @@ class Node:
                     kind = "router" if role[1] == "router" else "shard"
                     found[f"{kind} {role[2]}"] = int(child)
         return found
+
+    def send_signal(self, number):
+        """To all processes, such as SIGSTOP when the machine stalls."""
+        os.kill(self.server.pid, number)
+        for pid in self.children().values():
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
 
     def kill(self):
         """SIGKILL for all processes, as when the machine fails."""

@@ -34,6 +34,7 @@ _PACKAGES = {
     "gcc": "gcc libc6-dev",
     "initdb": "postgresql",
     "mariadbd": "mariadb-server-core",
+    "nft": "nftables",
     "node": "nodejs",
     "pg_dump": "postgresql-client",
     "prlimit": "util-linux",
@@ -49,6 +50,11 @@ def find(program: str) -> str:
     """Its path, or an empty string. Debian keeps PostgreSQL's server off the PATH."""
     versions = sorted(Path("/usr/lib/postgresql").glob(f"*/bin/{program}"))
     return shutil.which(program) or (str(versions[-1]) if versions else "")
+
+
+def libfaketime() -> str:
+    """The path of its library for programs with threads, or an empty string."""
+    return str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), ""))
 
 
 def _succeeds(*command: str) -> bool:
@@ -113,6 +119,7 @@ _OTHERS: dict[str, tuple[Callable[[], object], str]] = {
         lambda: find("node") and Path(NODE_MODULES, "redis").exists(),
         "apt-get install nodejs node-redis",
     ),
+    "libfaketime": (libfaketime, "apt-get install libfaketime"),
     "glibc": (lambda: platform.libc_ver()[0], "use a system such as Debian"),
 }
 

@@ -64,11 +64,11 @@ class Postgres:
         )
         self.start()
 
-    def standby(self, name: str, port: int = 0) -> Self:
-        """A new server that replicates this one."""
+    def standby(self, name: str, port: int = 0, host: str = HOST) -> Self:
+        """A new server that replicates this one, which it reaches at ``host``."""
         other = object.__new__(type(self))
         other._data, other.port = _new_data_path(), port or free_port()
-        source = f"host={HOST} port={self.port} user={_ADMIN} application_name={name}"
+        source = f"host={host} port={self.port} user={_ADMIN} application_name={name}"
         words = "-D", other._data, "-R", "-X", "stream", "-c", "fast", "-d", source
         _run("pg_basebackup", "--no-sync", *words)
         other._configure()

@@ -27,11 +27,14 @@ Refused = ResponseError  # an error reply
 class Wire:
     """RESP2 replies as they come: bytes, int, list, None; errors are raised."""
 
-    def __init__(self, port: int, timeout_s: float = REPLY_TIMEOUT_S) -> None:
+    def __init__(
+        self, port: int, timeout_s: float = REPLY_TIMEOUT_S, password: str | None = None
+    ) -> None:
         connection: Any = Connection  # redis-py has no types here
         self._connection = connection(
             host=HOST,
             port=port,
+            password=password,
             protocol=2,
             socket_timeout=timeout_s,
             retry=Retry(NoBackoff(), 0),

@@ -107,7 +107,7 @@ class Cluster:
             except NO_REPLY as error:
                 last = f" (last: {error})"
             self.check_running()
-            deadline_s = max(deadline_s, DEADLINE_S * _overload())
+            deadline_s = max(deadline_s, DEADLINE_S * overload())
             if time.monotonic() > max(began_s, self._outage_ended_s) + deadline_s:
                 msg = f"waited {deadline_s:.0f} s for {what}{last}"
                 raise Violation(msg)
@@ -151,6 +151,6 @@ class Cluster:
         self._stack.close()
 
 
-def _overload() -> float:
+def overload() -> float:
     """Stretches deadlines up to fourfold when over four tasks compete for a CPU."""
     return min(os.getloadavg()[0] / (4 * CPUS), 4)
