@@ -12,6 +12,7 @@ from tests.crash.frameworks import full_memory
 from tests.crash.frameworks import run as frameworks
 from tests.crash.groups import verbs
 from tests.crash.outbox import run as outbox
+from tests.crash.partitions import run as partitions
 from tests.crash.power_cut import run as power_cut
 from tests.crash.report import Report
 from tests.crash.scheduling import run as scheduling
@@ -66,6 +67,9 @@ def _parser() -> argparse.ArgumentParser:
     grow.add_options(runs.add_parser("grow", help="split into 8 shards under load"))
     shards.add_options(runs.add_parser("shards", help="kill whole nodes with shards"))
     power_cut.add_options(runs.add_parser("power", help="simulate power cuts"))
+    partitions.add_options(
+        runs.add_parser("partitions", help="break the network between nine hosts")
+    )
     return parser
 
 
@@ -78,6 +82,7 @@ def main() -> int:
         "grow": grow.main,
         "memory": full_memory.main,
         "outbox": outbox.main,
+        "partitions": partitions.main,
         "power": power_cut.main,
         "schedule": _schedule,
         "tasks": tasks.main,
