@@ -62,6 +62,9 @@ class Reachability:
         self._cut_off: dict[int, str] = {}  # By shard: why.
         self._successors: set[Address] = set()  # Those that are to be asked.
         self._answered_s: dict[Address, float] = {}  # Of successors.
+        # As of the last survey in which any shard had a live primary.
+        self._had_primary_s = seconds()
+        self._former_peers: list[Machine] = []
         self.follow(survey)
 
     def follow(self, survey: Survey) -> None:
@@ -75,6 +78,10 @@ class Reachability:
             for node, is_alive in survey.machines.items()
             if is_alive and node != self._here
         }
+        if survey.owners():
+            self._had_primary_s, self._former_peers = now_s, list(self._peers)
+        # A PostgreSQL that was replaced answers surveys, but commits no heartbeat.
+        self._sees_no_primary = now_s > self._had_primary_s + _STALE_S
 
     def unreachable(self) -> list[Machine]:
         return [node for node, peer in self._peers.items() if peer.is_unreachable]
@@ -184,13 +191,7 @@ class Reachability:
     async def _keep_judging(self) -> None:
         while True:
             await asyncio.sleep(_CHECK_S / 2)
-            stale = [id_ for id_ in sorted(self._fresh_s) if self._is_stale(id_)]
-            survey = self._survey
-            found = await asyncio.gather(*(self._why_cut_off(survey, i) for i in stale))
-            self._cut_off = dict(zip(stale, found, strict=True))
-            if sum(map(bool, found)) < len(survey.shards):  # It may be the last node.
-                found = [reason for reason in found if reason != ALONE]
-            cut_off, isolated = next(filter(None, found), ""), self._why_isolated()
+            cut_off, isolated = await self._why_cut_off(), self._why_isolated()
             report_fault(cut_off or isolated)
             # A node that others cannot reach may still serve all its own clients.
             lacks_shards = bool(isolated) and not self._reaches_all_primaries()
@@ -199,9 +200,25 @@ class Reachability:
     def _is_stale(self, shard: int) -> bool:
         return seconds() > self._fresh_s[shard] + _STALE_S
 
-    async def _why_cut_off(self, survey: Survey, id_: int) -> str:
+    async def _why_cut_off(self) -> str:
+        survey, before = self._survey, self._cut_off
+        stale = [id_ for id_ in sorted(self._fresh_s) if self._is_stale(id_)]
+        asked = sorted(self._fresh_s) if self._sees_no_primary else stale
+        found = await asyncio.gather(*(self._ask_shard(survey, id_) for id_ in asked))
+        self._cut_off = reasons = dict(zip(asked, found, strict=True))
+        # With any PostgreSQL it may be the last node.
+        is_alone = sum(bool(reasons[id_]) for id_ in stale) == len(survey.shards)
+        for id_, reason in reasons.items():
+            # Otherwise the next survey may show that the other node has taken over.
+            is_certain = id_ in stale or before.get(id_) == reason
+            if reason and is_certain and (reason != ALONE or is_alone):
+                return reason
+        return ""
+
+    async def _ask_shard(self, survey: Survey, id_: int) -> str:
         """Without news of a failover, the routers go on asking the old primary."""
-        others = [(host, port + id_) for host, port in self._peers]
+        peers = [*self._peers, *(self._former_peers if self._sees_no_primary else ())]
+        others = [(host, port + id_) for host, port in peers]
         if not others:
             return ""
         listed = placement.map_of(survey, self._here).by_id[id_].processes[:1]

@@ -132,3 +132,33 @@ def test_the_last_node_is_ready_while_it_has_any_postgresql(stale, fault, monkey
     reachability.follow(seen._replace(stale=stale))
 
     assert first_item(faults, reachability.run()) == fault
+
+
+class Peers:
+    def __init__(self, reason):
+        self._reason = reason
+
+    async def why_cut_off(self, _own, others, _before):
+        return self._reason if (B.host, B.port) in others else ""
+
+
+@pytest.mark.parametrize(
+    ("shards", "found", "faults"),
+    [
+        (("AB", "BA"), "b serves", ["", "b serves"]),
+        (("AB", "BA"), ALONE, ["", ""]),
+        (("AB", "ab"), "b serves", ["", ""]),
+    ],
+    ids=["replaced PostgreSQL", "the last node takes over", "a failover of one shard"],
+)
+def test_a_node_that_sees_no_primary_asks_the_nodes_that_it_knew(
+    shards, found, faults, monkeypatch
+):
+    now_s = 0
+    monkeypatch.setattr("felixresp.shards.reachability.seconds", lambda: now_s)
+    seen = survey("ab", "ba")
+    reachability = Reachability(Peers(found), A, seen, lambda: None, NO_PORTS)
+    now_s = 60
+    reachability.follow(survey(*shards, dead="bc"))
+
+    assert [asyncio.run(reachability._why_cut_off()) for _ in faults] == faults
