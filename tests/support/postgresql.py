@@ -100,6 +100,13 @@ class Postgres:
     def promote(self) -> None:
         self._control("promote")
 
+    def stay_in_recovery(self) -> None:
+        """Restart, and refuse clients from then on, as a server that is starting up."""
+        self.stop()
+        self._configure("hot_standby = off")
+        (self._data / "standby.signal").touch()
+        self.start()
+
     def __enter__(self) -> Self:
         return self
 
