@@ -56,12 +56,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         runs = [
             run
             for name in options.only or PACKAGES
-            for run in _runs(name, Path(folder, name).absolute(), urls)
+            for run in runs_of(name, Path(folder, name).absolute(), urls)
         ]
         passed = []
         # The short claims of the first would expire beside the others' many workers.
         for names in (ON_STREAMS, ON_OTHER_TYPES):
-            passed += pool.map(_passes, [run for run in runs if run.name in names])
+            passed += pool.map(passes, [run for run in runs if run.name in names])
     print(f"frameworks: {sum(passed)} passed, {passed.count(False)} failed")
     return 0 if all(passed) else 1
 
@@ -75,7 +75,7 @@ def _start_servers(stack: ExitStack) -> dict[str, str]:
     return urls
 
 
-def _runs(name: str, home: Path, urls: Mapping[str, str]) -> Iterator[Run]:
+def runs_of(name: str, home: Path, urls: Mapping[str, str]) -> Iterator[Run]:
     """Frameworks on streams run on each server, and the others on the first."""
     (program,) = (_PROGRAMS / name).glob("main.*")
     command = [*install(name, home), str(program)]
@@ -85,7 +85,7 @@ def _runs(name: str, home: Path, urls: Mapping[str, str]) -> Iterator[Run]:
         yield Run(name, server, command, {"REDIS_URL": url, **variant})
 
 
-def _passes(run: Run) -> bool:
+def passes(run: Run) -> bool:
     common = {"PYTHONPATH": str(_PROGRAMS), "TIMEOUT_S": str(_TIMEOUT_S)}
     # SIGTERM comes first, so that the program can end its workers.
     timeout = "timeout", "--verbose", "--kill-after=20", str(_TIMEOUT_S + 20)

@@ -23,7 +23,7 @@ DIR = os.path.join(tempfile.gettempdir(), "framework-" + RUN)
 # Workers log a refused command and go on, so their logs are read too.
 REFUSED = re.compile(
     r"unknown (sub)?command|ResponseError|NoScriptError|ExecAbortError"
-    r"|InvalidResponse|WRONGTYPE|user_script",
+    r"|InvalidResponse|WRONGTYPE|user_script|NoPermissionError",
     re.I,
 )
 workers: dict[str, subprocess.Popen] = {}

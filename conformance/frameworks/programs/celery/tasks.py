@@ -1,6 +1,7 @@
 """The Celery application, imported by main.py and by `celery -A tasks worker`. Redis is
 broker and result backend."""
 
+import os
 import time
 
 import harness as h
@@ -8,16 +9,19 @@ from celery import Celery
 
 JOBS, RANKED, SLOW = (f"{name}-{h.RUN}" for name in ("jobs", "ranked", "slow"))
 app = Celery("tasks", broker=h.URL, backend=h.URL)
-app.conf.update(
-    task_default_queue=JOBS,
-    control_exchange="control-" + h.RUN,
-    event_exchange="events-" + h.RUN,
-    result_expires=120,
-    broker_transport_options={
-        k: f"{k}-{h.RUN}"
-        for k in ("unacked_key", "unacked_index_key", "unacked_mutex_key")
-    },
-)
+app.conf.result_expires = 120
+if os.environ.get("DEFAULT_NAMES"):  # For a user that is allowed only those.
+    JOBS = app.conf.task_default_queue
+else:
+    app.conf.update(
+        task_default_queue=JOBS,
+        control_exchange="control-" + h.RUN,
+        event_exchange="events-" + h.RUN,
+        broker_transport_options={
+            k: f"{k}-{h.RUN}"
+            for k in ("unacked_key", "unacked_index_key", "unacked_mutex_key")
+        },
+    )
 
 
 @app.task(autoretry_for=(RuntimeError,), default_retry_delay=1)
