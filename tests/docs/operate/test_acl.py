@@ -1,6 +1,7 @@
 """Each ACL rule in the manual lets its user do the job, and nothing else.
 
 The jobs of the task API's users are in tests/tasks/worker/test_permissions.py.
+Those of the frameworks are in framework_users.py and tests/celery/test_permissions.py.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from tests.docs.support.rules import (
     RULES,
     Rule,
     allowed,
+    celery_user,
     denied,
     extended,
     printed,
@@ -70,8 +72,21 @@ BESIDES = ADDED | {
     "viewer": ("lindex",),  # Any list may be a framework's queue.
     "ops": ("lindex",),
 }
+# By user: a key of its framework.
+FRAMEWORKS = {
+    "celery": "celery",
+    "bullmq": "bull:mail:wait",
+    "rq": "rq:queue:mail",
+    "sidekiq": "queue:mail",
+}
+# What their users may run besides HARMLESS, without the permission for any key.
+FOR_FRAMEWORKS = {
+    *("discard", "unwatch", "eval", "evalsha", "script|load", "script|exists"),
+    *("unsubscribe", "punsubscribe", "time", "client|info", "xcron|overview"),
+}
 USERS = [
     *("task-worker", "task-producer", "task-sender", "producer", "worker", "operator"),
+    *FRAMEWORKS,
     *("viewer", "ops", "prometheus", "keeper"),
 ]
 # The dashboard's users in the manual of 0.3.0.
@@ -148,7 +163,7 @@ def test_pasting_the_page_gives_the_users_that_are_tested(
     server, admin, tmp_path, shell
 ):
     blocks = [code for code in GUIDE.blocks("sh") if "SETUSER" in code]
-    added = [extended(heading) for heading in ADDED]
+    added = [*map(extended, ADDED), celery_user("mail")]
     admin.acl_deluser(*USERS)
 
     assert paste("".join(blocks), tmp_path, server.port, shell) == "OK\n" * len(blocks)
@@ -220,7 +235,9 @@ def test_a_worker_with_the_rule_twice_runs_a_workflow_in_two_queues(server, admi
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "rule", [*RULES, *map(extended, ADDED)], ids=lambda rule: f"{rule.page}-{rule.user}"
+    "rule",
+    [*(rule for rule in RULES if rule.user not in FRAMEWORKS), *map(extended, ADDED)],
+    ids=lambda rule: f"{rule.page}-{rule.user}",
 )
 def test_no_rule_reaches_beyond_its_queues(admin, rule):
     rule.create(admin)
@@ -232,6 +249,43 @@ def test_no_rule_reaches_beyond_its_queues(admin, rule):
         on_any = {name for name in on_any if not name.startswith("x")}
     besides = BESIDES.get(rule.page) or BESIDES.get(rule.user, ())
     assert {name for name in on_any if not name.startswith(besides)} <= HARMLESS
+
+
+@pytest.mark.parametrize("user", FRAMEWORKS)
+def test_a_framework_reaches_only_its_own_keys(admin, user):
+    printed(user).create(admin)
+    on_any = {name for name in allowed(admin, "session") if "|help" not in name}
+    reached = {name for name, key in FRAMEWORKS.items() if may_delete(admin, key)}
+
+    assert not on_any & {"keys", "scan", "randomkey"}
+    if user == "sidekiq":  # The page warns of it.
+        assert reached == set(FRAMEWORKS)
+    else:
+        assert reached == {user}
+        besides = {"client|list"} if user == "bullmq" else set()
+        assert on_any - HARMLESS - FOR_FRAMEWORKS - counts_its_keys(admin) == besides
+        key = FRAMEWORKS[user]
+        assert "no permissions" in admin.acl_dryrun("printed", "ZDIFF", 2, key, "other")
+
+
+def counts_its_keys(admin):
+    """The commands like ZDIFF, in which ``allowed`` puts no number and so no key."""
+    commands = admin.command().items()
+    return {name for name, row in commands if "movablekeys" in row["flags"]}
+
+
+def may_delete(admin, key):
+    return admin.acl_dryrun("printed", "DEL", key) == "OK"
+
+
+def test_celerys_channels_cannot_be_shortened(admin):
+    rule = printed("celery")
+    subscribe = "printed", "PSUBSCRIBE", "/0.celery.pidbox"
+
+    rule.create(admin)
+    assert admin.acl_dryrun(*subscribe) == "OK"
+    rule.create(admin, "resetchannels", "&/0.*")
+    assert "no permissions" in admin.acl_dryrun(*subscribe)
 
 
 def work(client, key, group):

@@ -13,6 +13,7 @@ from redis import Redis
 from tests.docs.support.commands import split
 from tests.docs.support.pages import Page
 from tests.support.repository import DOCS, ROOT
+from tests.support.server_process import HOST
 
 GUIDE = Page("operate/acl.md")
 PASSWORD = "secret"
@@ -77,8 +78,27 @@ def extended(heading: str) -> Rule:
     return Rule(heading, user, printed(user).words + more)
 
 
+def celery_user(*queues: str, database: int = 0) -> Rule:
+    """Celery's user with further queues and the broker's database, as the page says."""
+    rule = printed("celery")
+    _, (_, _, _, _, *for_a_queue) = split(*GUIDE.blocks("sh", "Celery"))
+    words = [word.replace("&/0.", f"&/{database}.") for word in rule.words]
+    more = rule._replace(words=for_a_queue).for_queues(*queues)
+    return rule._replace(words=words + more.words)
+
+
 def signed_in(url: str) -> str:
     return url.replace("//", f"//printed:{PASSWORD}@")
+
+
+def turn_default_off(port: int) -> Redis:
+    """Make every client sign in, and return the client of a new administrator."""
+    with Redis(HOST, port) as default:
+        everything = "on", f">{PASSWORD}", "~*", "&*", "+@all"
+        default.execute_command("ACL", "SETUSER", "admin", *everything)
+        default.execute_command("ACL", "SETUSER", "default", "off")
+    login = {"username": "admin", "password": PASSWORD}
+    return Redis(HOST, port, protocol=3, decode_responses=True, **login)
 
 
 def denied(admin: Redis) -> set[str]:
