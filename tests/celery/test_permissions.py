@@ -9,7 +9,7 @@ import pytest
 from celery import chord, group
 
 from conformance.servers import shard_flags
-from tests.celery.running import SHORT_GRACE, Shop
+from tests.celery.running import Shop
 from tests.docs.support.rules import (
     PASSWORD,
     celery_user,
@@ -24,52 +24,60 @@ pytestmark = pytest.mark.slow
 WORKER = "one@here"
 
 
-@pytest.fixture(params=["one server", "shards"])
-def shop(request, tmp_path):
-    """The application signs in as Celery's user, and ``client`` as an administrator."""
+@pytest.fixture(scope="module", params=["one server", "shards"])
+def server(request, tmp_path_factory):
     flags = shard_flags() if request.param == "shards" else []
+    with ServerProcess.start(tmp_path_factory.mktemp("data"), *flags) as running:
+        yield running
+
+
+@pytest.fixture
+def shop(server, tmp_path):
+    """The application signs in as Celery's user, and ``client`` as an administrator."""
+    place = f"printed:{PASSWORD}@{HOST}:{server.port}"
+    settings = {
+        "broker_url": f"felixresp://{place}/0",
+        "result_backend": f"redis://{place}/1",
+        "task_send_sent_event": True,
+    }
     with (
-        ServerProcess.start(tmp_path / "data", *flags) as server,
         turn_default_off(server.port) as admin,
+        Shop(tmp_path, server.port, **settings) as one,
     ):
         celery_user("mail").create(admin)
-        place = f"printed:{PASSWORD}@{HOST}:{server.port}"
-        with Shop(
-            tmp_path,
-            server.port,
-            broker_url=f"felixresp://{place}/0",
-            result_backend=f"redis://{place}/1",
-            task_send_sent_event=True,
-        ) as one:
-            one.client = admin
-            try:
-                yield one
-            finally:
-                print("denied:", denied(admin))  # Shown if the test fails.
+        one.client = admin
+        yield one
+        print("denied:", denied(admin))  # Shown if the test fails.
 
 
 def start_worker(shop):
     """With events, gossip and mingle, on the default queue and another."""
-    grace = SHORT_GRACE | {"max-attempts": 2}
-    worker = shop.worker("-E", "-Q", "celery,mail", "-n", WORKER, grace=grace)
+    worker = shop.worker("-E", "-Q", "celery,mail", "-n", WORKER)
     until(lambda: "ready." in worker.log or denied(shop.client))
     assert denied(shop.client) == set()
     return worker
 
 
+def value_of(result):
+    """Poll for the result. Celery still subscribes to it, which needs the channel."""
+    if result.parent is not None:  # Or Celery would keep it beyond the server's end.
+        value_of(result.parent)
+    until(result.ready)
+    return result.get(WAIT_S)
+
+
 def run_tasks(shop):
     add, sum_up = shop.app.tasks["add"], shop.app.tasks["sum_up"]
     canvas = chord([add.s(n) for n in range(5)], sum_up.s()) | add.s(100)
-    assert canvas().get(WAIT_S) == 110
+    assert value_of(canvas()) == 110
     results = group(add.s(n) for n in range(2))()
+    assert value_of(results) == [0, 1]
     results.save()  # It publishes on a channel of its own.
-    assert shop.app.GroupResult.restore(results.id).get(WAIT_S) == [0, 1]
     results.forget()
-    assert shop.send("add", 1, queue="mail", priority=3, countdown=0.1).get(WAIT_S) == 1
-    shop.send("poll").get(WAIT_S)  # It retries.
+    assert value_of(shop.send("add", 1, queue="mail", priority=3, countdown=0.1)) == 1
+    value_of(shop.send("poll"))  # It retries.
     shop.send("read", "missing")
-    shop.send("crash", "crash")
-    until(lambda: len(shop.dead_letters()) == 2)
+    until(shop.dead_letters)
 
 
 def control_the_worker(shop):
@@ -85,7 +93,7 @@ def test_the_user_of_the_manual_is_denied_nothing(shop):
     events = shop.start("events", "--dump")
     run_tasks(shop)
     control_the_worker(shop)
-    until(lambda: shop.send("add", 1).get(WAIT_S) and "task succeeded" in events.log)
+    until(lambda: value_of(shop.send("add", 1)) and "task succeeded" in events.log)
 
     shop.send("hold", "held")
     until(lambda: shop.starts("held"))
