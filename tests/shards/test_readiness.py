@@ -91,6 +91,7 @@ def test_only_an_outage_of_its_own_fails_the_probe(
     assert not why_not("--live", first.url)
     until(lambda: not unready(second))
     until(lambda: not is_open(first.port))
+    assert not why_not("--live", first.url)  # The manifests' liveness probe.
     until(lambda: is_open(second.port))
     assert not shards or is_open(first.shard_port(0))
 
