@@ -99,8 +99,8 @@ async def serve(
     began_ns = clock.ns()
     try:
         certificates = None
-        if settings.tls_port:  # A shard's supervisor tests the links.
-            certificates = Certificates(settings, tests_links=shard is None)
+        if settings.tls_port:  # For a shard, its supervisor logs faulty links.
+            certificates = Certificates(settings, logs_links=shard is None)
         sockets = await (bind_shard_port if shard else bind_addresses)(settings)
     except InvalidSetting as error:
         raise StartError(str(error)) from None

@@ -28,8 +28,8 @@ async def _serve(child: Child) -> None:
     collect_daily()
     raise_file_limit(settings.maxclients * _FILES_PER_CLIENT)
     certificates = None
-    if settings.tls_port:  # The supervisor tests the links.
-        certificates = Certificates(settings, tests_links=False)
+    if settings.tls_port:  # The supervisor logs faulty links.
+        certificates = Certificates(settings, logs_links=False)
     router = Router(loop, settings, child.secret, child.map, certificates)
     child.follow(router.follow)
 

@@ -180,8 +180,11 @@ class Dialer:
         router, shard_map = self._router, self._router.shards.map
         host, port = shard_map.host_of(shard, self._own_host), shard.processes[0].port
         is_local, certificates = shard_map.is_local(shard), self._certificates
+        sock = None
+        if certificates is not None and is_local:
+            sock = connect_local(host, port, can_use_tls=certificates.suit_links)
         with ExitStack() as stack:
-            if certificates and is_local and (sock := connect_local(host, port)):
+            if sock is not None:
                 stack.enter_context(sock)
                 certificates = None
             else:

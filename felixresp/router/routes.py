@@ -61,7 +61,7 @@ class Route:
         self.reported = name in _REPORTED
         self.planned = name in FOR_ALL_SHARDS
         self.pops = Flags.BLOCKING in command.flags and name not in _NO_POPS
-        self.takes_job = name in POPS  # Unlike ``pops``, also without blocking.
+        self.is_held_at_stop = name in POPS
         self.has_block = name in _WAIT_WITH_BLOCK
         self.evaluates = name.startswith(b"eval")
         # One reply, and no effect on routing.

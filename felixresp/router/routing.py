@@ -128,8 +128,8 @@ class Routing:
         self, shard: int, route: Route | None, request: list[bytes], reported: bool
     ) -> bool:
         client = self._client
-        takes_job = route is not None and route.takes_job and not self._in_multi
-        if takes_job and not client.router.admit_pop():
+        may_be_held = route is not None and route.is_held_at_stop and not self._in_multi
+        if may_be_held and not client.router.admit_pop():
             return False
         link = client.switch_to(shard)
         if link is None:

@@ -30,8 +30,8 @@ DESCRIPTORS: Final = "FELIXRESP_SUPERVISOR"  # A variable: the file and the sock
 ASK_FOR_MAP: Final = "MAP=1"
 ASK_FOR_LIFE: Final = b"?"  # The supervisor sends it in place of a map.
 ALIVE: Final = "ALIVE"  # The answer. Its value is why the child is not ready.
-HOLD_POPS: Final = b"!"  # The same, to a router whose node is about to stop.
-POPS_HELD: Final = "POPS_HELD=1"  # The answer, once workers have saved their jobs.
+HOLD_POPS: Final = b"!"  # From the supervisor to a router, before the shards stop.
+POPS_HELD: Final = "POPS_HELD=1"  # The router's workers have had time to save jobs.
 SAVED: Final = "SAVED"  # Its value names the settings that CONFIG REWRITE has saved.
 DATA_UNUSABLE: Final = 3  # The exit status of a shard whose fault is its own.
 MESSAGE_BYTES_MAX: Final = 128 * 1024

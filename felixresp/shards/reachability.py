@@ -201,19 +201,19 @@ class Reachability:
         return seconds() > self._fresh_s[shard] + _STALE_S
 
     async def _why_cut_off(self) -> str:
+        """Ask for each shard that this node has no news of whether others serve it."""
         survey, before = self._survey, self._cut_off
         stale = [id_ for id_ in sorted(self._fresh_s) if self._is_stale(id_)]
         asked = sorted(self._fresh_s) if self._sees_no_primary else stale
         found = await asyncio.gather(*(self._ask_shard(survey, id_) for id_ in asked))
-        self._cut_off = reasons = dict(zip(asked, found, strict=True))
-        # With any PostgreSQL it may be the last node.
-        is_alone = sum(bool(reasons[id_]) for id_ in stale) == len(survey.shards)
-        for id_, reason in reasons.items():
-            # Otherwise the next survey may show that the other node has taken over.
-            is_certain = id_ in stale or before.get(id_) == reason
-            if reason and is_certain and (reason != ALONE or is_alone):
-                return reason
-        return ""
+        self._cut_off = dict(zip(asked, found, strict=True))
+        reasons = [self._cut_off[id_] for id_ in stale]
+        if len(reasons) == len(survey.shards) and all(reasons):
+            return reasons[0]
+        # Fresh surveys may just lag behind a takeover, so it must be found twice.
+        reasons += [why for id_, why in self._cut_off.items() if why == before.get(id_)]
+        # While it has any PostgreSQL, a node that is alone may be the last one.
+        return next((why for why in reasons if why not in ("", ALONE)), "")
 
     async def _ask_shard(self, survey: Survey, id_: int) -> str:
         """Without news of a failover, the routers go on asking the old primary."""

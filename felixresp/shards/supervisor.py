@@ -227,9 +227,11 @@ class Supervisor:
                 for id_ in self._wanted
                 if placement.nodes_for(self._survey, id_)[:1] == [self._here]
             }
-            for (kind, _), child in self._children.items():
-                if kind == "router" and child.ready:
-                    child.hold_pops()
+            # A handover can take seconds, during which workers are to go on.
+            if not self._can_hand_over():
+                for (kind, _), child in self._children.items():
+                    if kind == "router" and child.ready:
+                        child.hold_pops()
             log_line(reason, "info")
             set_unready(STOPPING)
             notify_stopping()
@@ -320,12 +322,16 @@ class Supervisor:
         for child in () if self._shards() else children:
             child.stop()
 
+    def _can_hand_over(self) -> bool:
+        """Whether a recent survey shows another live node."""
+        live = [node for node, alive in self._survey.machines.items() if alive]
+        return live not in ([], [self._here]) and seconds() <= self._surveyed_s + _GAP_S
+
     def _must_stay(self, id_: int, child: Supervised) -> bool:
         """At a stop, whether the shard would be left without a server. Its primary may
         be handing it to this node right now."""
         survey, here, now_s = self._survey, self._here, seconds()
-        others = [node for node, alive in survey.machines.items() if alive]
-        if others in ([], [here]) or now_s > self._surveyed_s + _GAP_S:
+        if not self._can_hand_over():
             return False
         if not child.owns:
             return id_ in self._expected and now_s < self._stopped_s + _HANDOVER_S

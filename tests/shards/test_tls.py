@@ -106,7 +106,10 @@ def test_a_node_with_postgresql_serves_and_says_once_what_others_would_refuse(
 
     until(serves)
     setup.check_links()
+    restart_shard(node)  # It is a standby at first, without a Unix socket.
+    until(serves)
     assert node.log.count(REFUSAL) == 1
+    assert "clients that come with TLS are refused" not in node.log
 
 
 def test_a_frozen_shard_is_left_and_then_used_again(setup):
@@ -131,7 +134,8 @@ def test_the_socket_of_a_shard_serves_nobody_without_the_secret(setup):
     guess = make_preamble("0" * 40, b"127.0.0.1:1", b"plain", b"127.0.0.1:1", b"-")
 
     for opening in (b"", guess):
-        with local_links.connect_local(HOST, node.shard_port(0)) as sock:
+        port = node.shard_port(0)
+        with local_links.connect_local(HOST, port, can_use_tls=False) as sock:
             sock.settimeout(WAIT_S)
             sock.sendall(opening + b"SET %b stranger\r\n" % KEYS[0].encode())
             assert read_to_end(sock) == b""
@@ -148,7 +152,7 @@ def test_neither_end_of_the_socket_trusts_another_user(monkeypatch):
         running.look(lambda server: server.listener._sockets.listen([listener]))
         monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
 
-        assert local_links.connect_local(HOST, port) is None
+        assert local_links.connect_local(HOST, port, can_use_tls=True) is None
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(WAIT_S)
             sock.connect(listener.getsockname())

@@ -150,8 +150,10 @@ class PeerLink:
 
     async def _connect(self, host: str, port: int) -> None:
         async with asyncio.timeout(_CONNECT_S):
-            certificates = self._certificates
-            if certificates and self._is_local and (sock := connect_local(host, port)):
+            certificates, sock = self._certificates, None
+            if certificates is not None and self._is_local:
+                sock = connect_local(host, port, can_use_tls=certificates.suit_links)
+            if sock is not None:
                 connection = await asyncio.open_connection(sock=sock)
                 certificates = None
             else:

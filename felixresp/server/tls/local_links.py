@@ -39,23 +39,22 @@ def bind_local(settings: Settings) -> list[socket.socket]:
     return [sock]
 
 
-def connect_local(host: str, port: int) -> socket.socket | None:
-    """Connect to this node's shard with that address, without blocking. None if it has
-    no such socket, as a standby has not. Raises BlockingIOError if its backlog is
-    full."""
+def connect_local(host: str, port: int, *, can_use_tls: bool) -> socket.socket | None:
+    """Connect to this node's shard with that address, without blocking. If it has no
+    such socket, as a standby has not, returns None if the caller ``can_use_tls``.
+    Raises OSError otherwise, and if the shard's backlog is full."""
     sock = socket.socket(socket.AF_UNIX)
     try:
         sock.setblocking(False)
         sock.connect(_name(host, port))
-        if has_same_user(sock):
-            return sock
-    except BlockingIOError:
+        if not has_same_user(sock):
+            raise PermissionError
+    except OSError as error:
         sock.close()
+        if can_use_tls and not isinstance(error, BlockingIOError):
+            return None
         raise
-    except OSError:
-        pass
-    sock.close()
-    return None
+    return sock
 
 
 def has_same_user(sock: socket.socket) -> bool:
