@@ -83,9 +83,7 @@ class CutOffWatch:
             return ""
         if await self._checks.accepts(primary):
             relay.reached, self._reached_s = primary, boot_seconds()
-        elif (
-            relay.primary != primary
-        ):  # A server took over meanwhile, perhaps this one.
+        elif relay.primary != primary:  # This or another server has taken over.
             self._reached_s = boot_seconds()
         patience_s = self._settings.primary_lease_ms / 1000 + _GRACE_S
         if boot_seconds() < self._reached_s + patience_s:
