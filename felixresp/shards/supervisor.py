@@ -52,7 +52,7 @@ _SETTLE_S: Final = 3.0
 _HANDOVER_S: Final = 1.0  # New standbys wait so long for those of a node that leaves.
 _SUCCESSOR_S: Final = 4.0  # At a stop, a primary waits so long for a standby to start.
 _NAME_S: Final = 4.0  # A killed node's name is free after 3 s and its extra lease.
-_SAVES_S: Final = 1.0  # At a stop, the shards wait so long for a router's workers.
+_SAVES_S: Final = 1.0  # Timeout for a router's answer to HOLD_POPS.
 _LEAVE_S: Final = 0.5
 _HUNG_STOP: Final = 3  # Times hung-primary-ms: less than service managers wait.
 _SAVE_TRIES: Final = 3
@@ -310,7 +310,7 @@ class Supervisor:
             child.send_map(message)
 
     def _stop_children(self) -> None:
-        """A worker may save its popped job in any shard, so none stops before that.
+        """While routers hold pops no shard stops, since a job may be saved in any.
         Routers go last: they pass on the shards' last replies."""
         children = self._children.values()
         awaits_saves = any(child.awaits_saves for child in children)

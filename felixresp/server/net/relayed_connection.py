@@ -62,8 +62,8 @@ class RelayedConnection(Connection):
             self._wake_if_told()
 
     def _identify(self, data: bytes) -> bytes | None:
-        """Take the preamble, if there is one. Returns the rest of a client's input;
-        None if the preamble is incomplete, or if no request follows it."""
+        """Take the preamble, if there is one. Returns the rest of the input of a direct
+        or proxied client, and None for an incomplete preamble or any other sender."""
         if data[: len(self._mark)] != self._mark[: len(data)]:
             if not self._is_local_link:
                 return data
