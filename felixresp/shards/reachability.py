@@ -208,7 +208,7 @@ class Reachability:
         found = await asyncio.gather(*(self._ask_shard(survey, id_) for id_ in asked))
         self._cut_off = dict(zip(asked, found, strict=True))
         reasons = [self._cut_off[id_] for id_ in stale]
-        if len(reasons) == len(survey.shards) and all(reasons):
+        if reasons and len(reasons) == len(survey.shards) and all(reasons):
             return reasons[0]
         # Fresh surveys may just lag behind a takeover, so it must be found twice.
         reasons += [why for id_, why in self._cut_off.items() if why == before.get(id_)]
