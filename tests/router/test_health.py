@@ -6,13 +6,13 @@ from contextlib import ExitStack
 
 import pytest
 
-from felixresp.router import health
+from felixresp.router import dialer, health
 from felixresp.router.health import Health
 from tests.router.running import RunningRouter, map_of, shard
 from tests.shards.nodes import key_in
 from tests.support.certificates import Authority
 from tests.support.needs import needs
-from tests.support.waiting import until
+from tests.support.waiting import WAIT_S, until
 
 STREAMS = [key_in(number, 2).encode() for number in (0, 1)]
 
@@ -68,6 +68,9 @@ def start_router(stack, shards, settings):
 @pytest.mark.slow
 @needs("openssl")
 def test_a_shard_that_is_busy_with_handshakes_is_not_left_out(tmp_path, monkeypatch):
+    # Longer than the stalls of a busy machine.
+    monkeypatch.setattr(dialer, "HOLD_S", WAIT_S)
+    monkeypatch.setattr(health, "_DOWN_S", 2.5)
     settings = tls_settings(tmp_path)
     with ExitStack() as stack:
         shards = [stack.enter_context(shard(id_, 2, **settings)) for id_ in (0, 1)]
@@ -75,9 +78,10 @@ def test_a_shard_that_is_busy_with_handshakes_is_not_left_out(tmp_path, monkeypa
         producer = router.connect()
         for stream in STREAMS:
             producer.call(b"XADD", stream, b"*", b"to", b"ann")
-        workers = [router.connect() for _ in range(40)]
-        for worker in workers:
-            worker.call(b"XLEN", STREAMS[0])
+        workers = []
+        for _ in range(20):  # One by one, so that each has a link to shard 0 only.
+            workers.append(router.connect())
+            workers[-1].call(b"XLEN", STREAMS[0])
         slow_down_hellos(shards[1].server.certificates, monkeypatch)
 
         for worker in workers:
@@ -97,11 +101,11 @@ def test_a_shard_whose_handshakes_fail_is_down(tmp_path):
 
 
 def slow_down_hellos(certificates, monkeypatch):
-    """As on a machine with little CPU: the probe waits for over a second."""
+    """As on a machine with little CPU: the probe waits for longer than _DOWN_S."""
     submit = certificates._hello_worker.submit
 
     def submit_after_work(*call):
-        submit(time.sleep, 0.08)
+        submit(time.sleep, 0.3)
         return submit(*call)
 
     monkeypatch.setattr(certificates._hello_worker, "submit", submit_after_work)

@@ -13,9 +13,11 @@ from types import SimpleNamespace
 import pytest
 from redis import Redis
 
+from felixresp.config import Settings
 from felixresp.server.failover import cut_off
 from felixresp.server.failover.peer_checks import PeerChecks
 from felixresp.server.net.client_ports import ClientPorts
+from felixresp.storage.shared import Primary
 from tests.cli.test_probes import why_not
 from tests.shards.nodes import Node, is_open, key_in, owners, shards_list
 from tests.storage.postgresql.proxy import Proxy
@@ -177,3 +179,22 @@ def test_a_hung_shard_does_not_keep_its_node_from_stopping(tmp_path):
 
         assert node.stop() == 0
         assert "shard 1 hangs, and is killed" in node.log
+
+
+@pytest.mark.parametrize("takes_over", [False, True])
+def test_a_takeover_during_the_check_ends_a_standbys_fault(takes_over, monkeypatch):
+    old, here = Primary("old", 1), Primary("here", 1)
+    relay = SimpleNamespace(primary=old, reached=None)
+
+    async def accepts(_checks, _address):
+        if takes_over:
+            relay.primary = relay.reached = here
+        return False
+
+    monkeypatch.setattr(PeerChecks, "accepts", accepts)
+    watch = cut_off.CutOffWatch(None, relay, Settings(), None, ClientPorts([], None))
+    watch._reached_s = -inf
+
+    fault = asyncio.run(watch._why_primary_is_unreachable())
+
+    assert fault == ("" if takes_over else "it cannot reach the primary at old:1")

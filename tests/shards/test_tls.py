@@ -15,6 +15,7 @@ from redis.retry import Retry
 from felixresp.config import Settings
 from felixresp.protocol.preamble import make_preamble
 from felixresp.server.tls import local_links
+from felixresp.system.descriptors import unsent_bytes
 from tests.router.running import shard
 from tests.server.running import read_to_end
 from tests.shards.nodes import Node, key_in
@@ -169,3 +170,14 @@ def test_links_use_tls_if_another_process_has_the_name_of_the_socket(setup):
 
     setup.check_links()
     assert "shard 1: the links within this node use TLS" in node.log
+
+
+def test_timeout_can_see_that_a_router_reads_from_a_unix_socket():
+    shard_end, router_end = socket.socketpair()
+    with shard_end, router_end:
+        shard_end.sendall(b"reply")
+        assert unsent_bytes(shard_end.fileno()) > 0
+
+        router_end.recv(5)
+
+        assert unsent_bytes(shard_end.fileno()) == 0
