@@ -31,7 +31,7 @@ from felixresp.storage.formats import group_codec, key_codec, stream_codec
 from tests.support.c_builds import build, repeat_checked
 from tests.support.needs import needs
 from tests.support.repository import ROOT
-from tests.support.waiting import Deadline
+from tests.support.waiting import WAIT_S, Deadline
 
 SOURCE = ROOT / "felixresp" / "native.c"
 NUMBERS = st.integers(0, 2**64 - 1)
@@ -241,20 +241,20 @@ def test_events_are_waited_for(ready: list[bool], timeout_s: float | None) -> No
 
 
 def test_a_signal_ends_the_wait() -> None:
+    wait = native().wait
     rung = []
-
-    def ring(*_: object) -> None:
-        rung.append(signal.setitimer(signal.ITIMER_REAL, 0))
-
-    before = signal.signal(signal.SIGALRM, ring)
-    with select.epoll() as epoll:
-        # It rings again, should the first time come before the wait.
+    with select.epoll() as epoll, ExitStack() as stack:
+        before = signal.signal(signal.SIGALRM, lambda *_: rung.append(True))
+        stack.callback(signal.signal, signal.SIGALRM, before)
+        # It keeps ringing, since the first time may come before the wait.
         signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
+        stack.callback(signal.setitimer, signal.ITIMER_REAL, 0)
         deadline = Deadline()
-        while not rung:
-            deadline.check()
-            assert native().wait(epoll, None, 1) == []
-    signal.signal(signal.SIGALRM, before)
+
+        assert wait(epoll, WAIT_S, 1) == []
+
+        deadline.check()
+        assert rung
 
 
 def test_an_epoll_that_is_closed_is_an_exception() -> None:
