@@ -1,4 +1,4 @@
-"""The default retry policy: exponential backoff with jitter, for about a day."""
+"""The retry policy: by default exponential backoff with jitter, for about a day."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import random
 from dataclasses import dataclass
 from datetime import timedelta
 
-from felixresp.tasks.errors import total_seconds
+from felixresp.tasks.errors import Retry, total_seconds
+from felixresp.worker.failures import Failure
 
 MAX_ATTEMPTS = 40
 
@@ -51,3 +52,13 @@ class Backoff:
         except OverflowError:
             delay = maximum
         return delay * (1 - self.jitter * random.random())
+
+
+def uncounted_retry(error: BaseException) -> Retry | None:
+    """Return the error if it is a ``Retry(counts=False)``. An exception group counts if
+    it holds nothing else, and gives the one with the longest delay."""
+    causes = Failure(error).causes
+    retries = [one for one in causes if isinstance(one, Retry) and not one.counts]
+    if len(retries) < len(causes):
+        return None
+    return max(retries, key=lambda retry: retry.after or 0)

@@ -21,10 +21,10 @@ class Failure:
     def __init__(self, error: BaseException) -> None:
         self.error = error
         self.has_trace = bool(error.__traceback__) or "__notes__" in vars(error)
-        self._causes = _causes(error)
+        self.causes = _causes(error)
         text = _describe(error)
         if isinstance(error, BaseExceptionGroup):
-            text += ": " + "; ".join(map(_describe, self._causes))
+            text += ": " + "; ".join(map(_describe, self.causes))
         self.summary = _encode(text)[:_SUMMARY_BYTES].decode("utf-8", "ignore")
 
     @cached_property
@@ -40,7 +40,7 @@ class Failure:
         """Tell whether the error matches. An exception group does if all its leaves
         do."""
         return issubclass(type(self.error), types) or all(
-            issubclass(type(cause), types) for cause in self._causes
+            issubclass(type(cause), types) for cause in self.causes
         )
 
     def log(self, stream: str, id_: str) -> None:

@@ -39,6 +39,7 @@ from felixresp.engine.groups.timeouts import is_over
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import may_be_gone
+from felixresp.job_format import UNCOUNTED_RETRY
 
 SILENT, FAIL, FATAL = b"SILENT", b"FAIL", b"FATAL"
 Receipt = tuple[EntryID, int]  # The entry's ID and its hand-out's nonce.
@@ -183,12 +184,7 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     is_unstarted = options.mode == SILENT and not is_started
     if limits is not None and is_unstarted:
         limits.refund(ended)
-    # Its ack may be days away. A later suspension can be a mere look at its children.
-    if (
-        limits is not None
-        and options.suspend
-        and not all(map(group.was_suspended, ended))
-    ):
+    if limits is not None and options.suspend and _is_success(group, ended, options):
         limits.close_breaker()
     if group.activity.tasks is not None and (options.mode != SILENT or options.suspend):
         note_runs(group, wanted, None if options.suspend else options.reason, now_ms)
@@ -223,6 +219,24 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     if group.starved and (untils or dead):
         group.ready()
     return sum(times[id_] for id_ in tallies) + len(gone)
+
+
+def _is_success(group: Group, ids: list[EntryID], options: Nack) -> bool:
+    """Whether a suspension is a success for the breaker. A job's first one is, since
+    its ack may be days away. A later one can be a mere look at its children."""
+    if not _is_own_wait(options.reason):
+        return False
+    return not all(_has_waited(group, id_) for id_ in ids)
+
+
+def _has_waited(group: Group, id_: EntryID) -> bool:
+    history = group.histories.get(id_, ())
+    return any(one.how == SUSPEND and _is_own_wait(one.reason) for one in history)
+
+
+def _is_own_wait(reason: bytes) -> bool:
+    """Whether the job waits by its own choice, not because a service has refused it."""
+    return not reason.startswith(UNCOUNTED_RETRY.encode())
 
 
 def _plan_nack(

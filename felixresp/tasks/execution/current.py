@@ -68,6 +68,12 @@ def gives_up(error: BaseException) -> bool:
     return run.gives_up(Failure(error))
 
 
+def uncounted_delay_s(error: BaseException) -> float | None:
+    """Return how long the task's job waits if this error is no failure."""
+    retry = plain_run.get().uncounted_retry(error)
+    return retry.after if retry else None
+
+
 def ending_at_waits() -> AbstractContextManager[None]:
     """Return a context manager that raises what has ended the run, such as a wait, even
     if the user's task has caught it."""

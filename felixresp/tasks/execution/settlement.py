@@ -27,6 +27,7 @@ class Settlement:
     delay_s: float | None = None  # Until the redelivery.
     reason: bytes | None = None
     retry_count: int | None = None  # Replaces the server's count of attempts.
+    suspends: bool = False  # With SILENT and a delay.
     step_keys: Sequence[str] = ()  # Deleted together with the ack.
     new_fields: Sequence[str] = ()  # Of the entry that RESCHEDULE adds.
     # These may have keys of another cluster slot, so they cannot be in a transaction.
@@ -60,6 +61,8 @@ class Settlement:
             options += ["REASON", self.reason]
         if self.retry_count is not None:
             options += ["RETRYCOUNT", self.retry_count]
+        if self.suspends:
+            options.append("SUSPEND")
         return nack_command(stream, GROUP, self.mode, receipt, *options)
 
     def as_cancelled(self) -> Settlement:
@@ -74,6 +77,7 @@ class Settlement:
             delay_s=None,
             reason=None,
             retry_count=0,
+            suspends=False,
             to_parent=None,
             record=None,
         )

@@ -123,13 +123,13 @@ def test_a_permanent_error_is_not_retried(shop):
     assert shop.outcomes() == ["retry", "dead"]
 
 
-def test_retry_sets_the_delay_and_uses_an_attempt(shop):
+def test_retry_sets_the_delay_and_uses_no_attempt(shop):
     shop.read("Choose when to retry")
     busy = Mock(status_code=429, headers={"Retry-After": "30"})
     shop.carrier.book.side_effect = [busy, Mock(status_code=200)]
     shop.book_pickup.enqueue(17)
 
-    assert [(one.attempt, one.after_s) for one in shop.work()] == [(1, 0), (2, 30)]
+    assert [(one.attempt, one.after_s) for one in shop.work()] == [(1, 30)]
 
 
 def test_the_idempotency_key_is_the_same_only_within_a_job(shop):

@@ -7,7 +7,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from felixresp.tasks import current_job
+from felixresp.tasks import Retry, current_job
 from felixresp.tasks.opentelemetry import instrument
 
 
@@ -69,3 +69,22 @@ def test_a_wait_is_no_error_and_a_child_is_in_its_parents_trace(app, worker):
     assert {span.name for span in spans} >= {"send child", "process child"}
     assert all(span.status.is_ok and not span.events for span in spans)
     assert len({span.context.trace_id for span in spans}) == 1
+
+
+def test_only_a_retry_that_counts_is_an_error(app, worker):
+    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    instrument(app, provider)
+    retries = [Retry(5, counts=False), Retry(5)]
+
+    @app.task(name="ask")
+    def ask():
+        if retries:
+            raise retries.pop(0)
+
+    ask.enqueue()
+    worker.run_until_empty()
+
+    _enqueue, *runs = exporter.get_finished_spans()
+    assert [span.status.is_ok for span in runs] == [True, False, True]
+    assert [len(span.events) for span in runs] == [0, 1, 0]

@@ -12,7 +12,7 @@ import django
 from django.conf import settings
 from django.db import connection
 
-from felixresp.tasks import current_job
+from felixresp.tasks import Retry, current_job
 
 IS_BACKPORT = django.VERSION < (6, 0) or "FELIXRESP_DJANGO_BACKPORT" in os.environ
 BACKEND = "felixresp.tasks.django.backend.FelixrespBackend"
@@ -55,6 +55,14 @@ def flaky(context, failures):
     if context.attempt <= failures:
         msg = f"attempt {context.attempt}"
         raise KeyError(msg)
+    return context.attempt
+
+
+@tasks.task(takes_context=True)
+def told_to_wait(context, times):
+    statuses.append(context.task_result.status)
+    if len(statuses) <= times:
+        raise Retry(30, counts=False)
     return context.attempt
 
 

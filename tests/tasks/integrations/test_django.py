@@ -44,6 +44,7 @@ from .django_project import (
     statuses,
     tasks,
     tick,
+    told_to_wait,
 )
 
 
@@ -92,6 +93,26 @@ def test_a_result_follows_its_job(worker, sent):
         ("task_enqueued", "READY"),
         ("task_started", "RUNNING"),
         ("task_finished", "SUCCESSFUL"),
+    ]
+
+
+def test_a_task_that_is_told_to_wait_has_not_failed(app, worker, sent):
+    result = told_to_wait.enqueue(5)
+    (entry,) = app.server.call("XPOLL", "default", "workers", "w")
+    run = Run(app, Delivery.read("default", "default", entry), Event())
+    settle(run, run.call())
+    result.refresh()
+    assert (result.status, result.errors) == ("READY", [])
+    app.server.call("XJOB", "RUN", "default", "workers", run.delivery.entry_id)
+
+    worker.run_until_empty()
+    result.refresh()
+
+    assert (result.return_value, result.attempts, result.errors) == (1, 1, [])
+    assert [name for name, _ in sent] == [
+        "task_enqueued",
+        "task_started",
+        "task_finished",
     ]
 
 

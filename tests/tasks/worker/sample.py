@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
 
-from felixresp.tasks import App, current_job
+from felixresp.tasks import App, Retry, current_job
 
 app = App()
 _tenant = ContextVar("tenant", default="")
@@ -58,6 +58,13 @@ async def meet() -> None:
 def fail() -> None:
     msg = "no\nluck"
     raise ValueError(msg)
+
+
+@app.task(max_attempts=1)
+def wait_once() -> None:
+    if not Path("waited").exists():
+        _began("waited")
+        raise Retry(0, counts=False)
 
 
 @app.task

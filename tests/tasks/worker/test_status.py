@@ -32,6 +32,7 @@ def get(worker, path):
 def test_metrics_by_task(start, client):
     worker = start("--http=0", "--queues=default")
     sample.add.enqueue(1, 2).result(WAIT_S)
+    sample.wait_once.enqueue().result(WAIT_S)
     sample.fail.enqueue()
     dead_letters(client, 1)
 
@@ -51,10 +52,14 @@ def test_metrics_by_task(start, client):
         ("attempts_total", "add", "done"): 1,
         ("attempts_total", "fail", "retry"): 1,
         ("attempts_total", "fail", "dead"): 1,
+        ("attempts_total", "wait_once", "suspended"): 1,
+        ("attempts_total", "wait_once", "done"): 1,
         ("duration_seconds_count", "add", None): 1,
+        ("duration_seconds_count", "wait_once", None): 2,
         ("duration_seconds_count", "fail", None): 2,
         ("queue_time_seconds_count", "add", None): 1,
         ("queue_time_seconds_count", "fail", None): 1,
+        ("queue_time_seconds_count", "wait_once", None): 1,
     }
     assert get(worker, "/other")[0] == 404
 
