@@ -24,12 +24,16 @@ from felixresp.commands.streams.delivery import fair_share
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.consumers.members import reclaim
-from felixresp.engine.groups.dlq.isolation import should_run_alone
+from felixresp.engine.groups.dlq.isolation import (
+    isolates,
+    lost_attempts_ms,
+    should_run_alone,
+)
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.expiry import expire_relayed
 from felixresp.engine.groups.modes import MODES
 from felixresp.engine.groups.poll import Polled, poll, poll_expired
-from felixresp.engine.ids import MIN_ID, format_id
+from felixresp.engine.ids import MIN_ID, EntryID, format_id
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.protocol.reply import Map, Reply
 
@@ -49,6 +53,7 @@ class _Request:
     reclaim: bool = False
     expired: bool = False
     cancellable: bool = False
+    lost: bool = False
 
 
 def xpoll(ctx: Context, args: Args) -> Answer:
@@ -143,10 +148,22 @@ def _entries(
         ]
         if expired and id_ in expired:
             meta.append((b"expired", 1))
-        elif should_run_alone(group, id_, attempts):
-            meta.append((b"isolate", 1))
+        elif attempts > 1:
+            meta += _poison_fields(request, group, id_, attempts)
         reply.append([format_id(id_), decode_fields(raw), Map(meta)])
     return reply
+
+
+def _poison_fields(
+    request: _Request, group: Group, id_: EntryID, attempt: int
+) -> list[tuple[Reply, Reply]]:
+    """The fields by which a worker isolates a poison job."""
+    fields: list[tuple[Reply, Reply]] = []
+    if should_run_alone(group, id_, attempt):
+        fields.append((b"isolate", 1))
+    if request.lost and isolates(group):
+        fields.append((b"lost-ms", lost_attempts_ms(group, id_, attempt)))
+    return fields
 
 
 def _wait(ctx: Context, request: _Request, key: bytes, group: Group) -> Answer:
@@ -201,6 +218,8 @@ def _parse(args: Args) -> _Request:
             request.expired = True
         elif option == b"CANCELLABLE":
             request.cancellable = True
+        elif option == b"LOST":
+            request.lost = True
         else:
             raise CommandError(SYNTAX)
     return request
@@ -208,7 +227,7 @@ def _parse(args: Args) -> _Request:
 
 ROWS: tuple[Row, ...] = (
     Row("XPOLL key group consumer [COUNT count] [BLOCK ms] [VISIBILITY ms] [RECLAIM]"
-        " [EXPIRED] [CANCELLABLE]",
+        " [EXPIRED] [CANCELLABLE] [LOST]",
         xpoll, -4, "write blocking @stream @consume", one_key("RO access"),
         "stream", "0.1.0", "O(log N + M) where M is the number of entries delivered",
         "Claims entries, each with its attempt, receipt and deadline; can block."),

@@ -236,3 +236,38 @@ def test_further_restarts_can_be_free(settings):
         assert jobs.read("a", after=0) == [1, 2]
 
     assert attempts(jobs, 1, 2) == [2, 2]
+
+
+def lost_ms(jobs, option="LOST"):
+    """Poll the only job."""
+    (row,) = jobs.show(f"XPOLL s g a {option}")
+    return as_dict(row[2]).get("lost-ms")
+
+
+def test_a_poll_that_asks_gets_the_latest_lost_attempts():
+    jobs = Jobs(1)
+    jobs.send("XGROUP CONFIG SET s g max-attempts 0 backoff none")
+    assert lost_ms(jobs, "LOST VISIBILITY 700") is None
+    jobs.advance(700)
+    assert lost_ms(jobs, "VISIBILITY 200") is None
+    jobs.advance(200)
+    assert lost_ms(jobs) == [700, 200]
+
+    jobs.send("XNACK s g FAIL IDS 1 1")
+    assert lost_ms(jobs, "LOST VISIBILITY 300") == []
+    jobs.advance(300)
+    assert lost_ms(jobs) == [300]
+
+    jobs.send("XNACK s g FAIL IDS 1 1\n XGROUP CONFIG SET s g poison-isolation no")
+    assert lost_ms(jobs) is None
+
+
+def test_attempts_before_a_redrive_are_not_reported_as_lost():
+    jobs = failed(1)
+    jobs.read("a")
+    jobs.advance(TIMEOUT_MS)
+    assert jobs.show("XDLQ REDRIVE s g ALL") == 1
+    assert lost_ms(jobs, "LOST VISIBILITY 300") is None
+    jobs.advance(300)
+
+    assert lost_ms(jobs) == [300]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from felixresp.engine.groups.consumers.handouts import NACKS, Attempt
+from felixresp.engine.groups.consumers.handouts import EXPIRIES, NACKS, Attempt
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 
@@ -25,6 +25,21 @@ def isolates(group: Group) -> bool:
 def should_run_alone(group: Group, id_: EntryID, attempt: int) -> bool:
     """Whether the attempt that was just delivered is such a last one, in any reply."""
     return _is_last(group, attempt) and _attempt_without_nack(group, id_) is not None
+
+
+def lost_attempts_ms(group: Group, id_: EntryID, attempt: int) -> list[int]:
+    """How long the latest attempts lasted whose claims expired in a row, oldest first.
+
+    This is for workers that count attempts, and isolate poison jobs, themselves.
+    """
+    lasted_ms: list[int] = []
+    for one in group.histories.get(id_, ()):
+        if one.how in EXPIRIES:
+            lasted_ms.append(max(one.ended_ms - one.began_ms, 0))
+        else:
+            lasted_ms.clear()
+    before_redrive = max(len(lasted_ms) - (attempt - 1), 0)
+    return lasted_ms[before_redrive:]
 
 
 def _is_last(group: Group, attempt: int) -> bool:

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from felixresp.engine.groups.consumers.handouts import EXPIRIES
 from felixresp.engine.groups.timeouts import has_set_grace
 
 if TYPE_CHECKING:
@@ -16,7 +17,6 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
 
 _JITTERED_BACKOFF: Final = b"exponential 10000 2 300000 1"
-_EXPIRED: Final = (b"lapse", b"disconnect")  # How such attempts end.
 _WORKER_LOST: Final = b"WorkerLost:"
 _TOGETHER_MS: Final = 1000  # Single replies in a row expire a little apart.
 _LOOKS_MAX: Final = 1000  # A reply without COUNT.
@@ -57,7 +57,7 @@ def _search(group: Group) -> JointDeath:
 
 def joint_death_of(group: Group, letter: DeadLetter) -> JointDeath:
     how = _last_end(group, letter)
-    if how not in _EXPIRED:
+    if how not in EXPIRIES:
         return NO_JOINT_DEATH
     near = group.dead_letters.died_since(
         letter.dead_ms - _TOGETHER_MS, before_ms=letter.dead_ms + _TOGETHER_MS + 1
@@ -79,7 +79,7 @@ def advised_backoff(group: Group, death: JointDeath) -> bytes:
 
 def _expired(group: Group, letters: Iterable[DeadLetter]) -> list[DeadLetter]:
     first = islice(letters, _LOOKS_MAX)
-    return [letter for letter in first if _last_end(group, letter) in _EXPIRED]
+    return [letter for letter in first if _last_end(group, letter) in EXPIRIES]
 
 
 def _last_end(group: Group, letter: DeadLetter) -> bytes:
