@@ -8,7 +8,8 @@ from contextlib import suppress
 
 import pytest
 
-from felixresp.tasks import App, job
+from felixresp.tasks import App
+from felixresp.tasks.job import job
 from felixresp.tasks.task import unique_value
 
 

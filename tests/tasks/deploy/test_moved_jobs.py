@@ -45,7 +45,7 @@ def new(app):
 @pytest.mark.parametrize("is_declared", [True, False])
 @pytest.mark.parametrize("state", ["scheduled", "waiting", "suspended"])
 def test_signal_cancel_and_result(old, new, client, monkeypatch, state, is_declared):
-    monkeypatch.setattr("felixresp.tasks.job._SEARCH_AFTER_S", 0)
+    monkeypatch.setattr("felixresp.tasks.job.job._SEARCH_AFTER_S", 0)
     worker = InlineWorker(old.app)
     if is_declared:
         new.app.configure_queue("old", partitions=2)

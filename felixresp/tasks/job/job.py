@@ -1,0 +1,460 @@
+"""An enqueued job: its state, its result, and cancelling it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import math
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import timedelta
+from enum import StrEnum
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from redis.exceptions import NoPermissionError
+
+from felixresp.client import cancelling
+from felixresp.client.round_trips import raise_first_error, run_trips
+from felixresp.client.step_format import KEEP_MS, SIGNALS_MAX, steps_key
+from felixresp.client.waking import send_signal
+from felixresp.job_format import result_key, time_of
+from felixresp.tasks.connection import in_thread
+from felixresp.tasks.deploy.search import Found, Search
+from felixresp.tasks.deploy.streams import all_streams
+from felixresp.tasks.errors import JobCancelled, JobFailed, ResultExpired, total_seconds
+from felixresp.tasks.job.locator import Locator
+from felixresp.tasks.message import current_job
+from felixresp.tasks.steps.checks import NAME_MAX, is_name
+from felixresp.tasks.steps.values import signal_json
+from felixresp.worker.failures import warn
+
+if TYPE_CHECKING:
+    from felixresp.tasks.task import Task
+
+R_co = TypeVar("R_co", covariant=True)
+
+_SEARCH_AFTER_S = 1.0
+_LATE_RESULT_S = 0.2  # A cancel or a tool stores the result after ending the job.
+_NO_MORE_RUNS = "dead", "unknown"
+_COPY_MS = 86_400_000  # The life of a signal in a queue that only may have its job.
+_warned: set[str] = set()  # The tasks that have waited for a result.
+
+
+class JobStatus(StrEnum):
+    """Says whether and how a job has ended. Each member equals its name as a string.
+
+    Attributes:
+        PENDING: The server has no result. The job is unfinished, its result has
+            expired, its task stores no results, or the ID is unknown.
+        SUCCESSFUL: The task has returned.
+        FAILED: The job is a dead letter, or the queue's ``max_age_ms`` has dropped it.
+            A redriven job stays ``FAILED`` until it succeeds. If it becomes a dead
+            letter again, it has the new error.
+        CANCELLED: The job was cancelled.
+    """
+
+    PENDING = "PENDING"
+    SUCCESSFUL = "SUCCESSFUL"
+    FAILED = "FAILED"
+    CANCELLED = "CANCELLED"
+
+
+class Job(Generic[R_co]):
+    """A handle to an enqueued job, from ``Task.enqueue``, ``get_result`` or ``find``.
+
+    The attributes are a snapshot, which ``refresh()`` and ``result()`` update. Every
+    method talks to the server, and can raise the errors that ``App`` describes.
+
+    Attributes:
+        id (str): The job's ID. It stays the same in every state, also after a redrive.
+        status (JobStatus): Whether and how the job has ended.
+        progress (Any): The last value that the task passed to ``set_progress()``, or
+            ``None``.
+        task (Task): The task from which you got this handle.
+    """
+
+    def __init__(
+        self,
+        task: Task[..., R_co],
+        id_: str,
+        place: tuple[str, str] | None = None,
+        *,
+        in_any_queue: bool = False,
+        may_move: bool = True,
+        is_named: bool = False,
+    ) -> None:
+        self.task = task
+        self.id = id_
+        self.status = JobStatus.PENDING
+        self.progress: Any = None
+        self._place = place  # The stream and XADD's reply, where they are known.
+        self._stream, _ = place or ("", "")
+        self._may_move = may_move  # As a scheduled job does when it comes due.
+        self._is_named = is_named  # By ``once``, so the job is known to have existed.
+        # An ID of another form, such as a cron job's, is unique only in its queue.
+        self._in_any_queue = in_any_queue and bool(time_of(id_))
+        self._search_at = math.inf  # See ``_look_elsewhere``.
+        self._record: dict[str, Any] = {}
+
+    def __repr__(self) -> str:
+        return f"<Job {self.id} of {self.task.name}: {self.status}>"
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the job had succeeded, failed or been cancelled when last read."""
+        return self.status is not JobStatus.PENDING
+
+    @property
+    def return_value(self) -> R_co:
+        """What the task returned, as of the last ``refresh()``. This does not wait.
+
+        Raises:
+            JobFailed: The job is a dead letter, or has expired.
+            JobCancelled: The job was cancelled.
+            ValueError: The status is still ``PENDING``.
+            SerializationError: The result does not fit the return annotation.
+        """
+        if self.status is JobStatus.FAILED:
+            raise JobFailed(self._record["error"])
+        if self.status is JobStatus.CANCELLED:
+            msg = f"job {self.id} was cancelled"
+            raise JobCancelled(msg)
+        if self.status is JobStatus.PENDING:
+            msg = f"job {self.id} is not finished: result() waits for it"
+            raise ValueError(msg)
+        value: R_co = self.task.codec.decode_result(self._record)
+        return value
+
+    def refresh(self) -> None:
+        """Read the job's status, progress and result from the server, without waiting.
+
+        Examples:
+            ```python
+            job = add.enqueue(2, 3)
+            job.refresh()
+            print(job.return_value if job.is_finished else "not yet")
+            ```
+        """
+        streams = self._streams()
+        self._read(streams)
+        if self._may_be_elsewhere and (stream := self._look_elsewhere(streams)):
+            self._stream = stream
+            self._read([stream])
+
+    async def arefresh(self) -> None:
+        """Update the job from ``async`` code, as ``refresh`` does."""
+        await in_thread(self.refresh)
+
+    def state(self) -> str:
+        """Ask the server where the job is now, as ``felixresp jobs show`` does.
+
+        For a handle from ``enqueue`` or ``find`` this takes one or two round trips.
+        The queue is searched for a handle from ``get_result``, and for a scheduled job
+        that has come due, unless it has a stored success. The search begins
+        at the time of the enqueue, but for an unknown job it reads the whole backlog.
+        The server does that if the user may run ``XJOB SCAN``. Otherwise the entries
+        are fetched, which is much slower. The handle remembers where it found the job.
+
+        Returns:
+            ``"scheduled"``, ``"waiting"``, ``"running"``, ``"retrying"``,
+            ``"suspended"``, ``"cancelling"`` or ``"dead"`` for a job in its queue.
+            For any other, the stored result makes it ``"succeeded"`` or
+            ``"cancelled"``, or ``"dead"`` if it has expired or was discarded. Without
+            a result it is ``"unknown"``: for an invented ID, a row in the outbox, and
+            after ``result_ttl``. The queue's history is never read.
+
+        Examples:
+            ```pycon
+            >>> add.using(run_after=timedelta(hours=1)).enqueue(2, 3).state()
+            'scheduled'
+            ```
+        """
+        streams, others = self._search()
+        state = self._locator.locate(streams).state
+        for stream in (*others.likely, *others.unavailable):
+            if state != "unknown":
+                break
+            with suppress(NoPermissionError):
+                state = self._locator.locate([stream]).state
+        return state
+
+    async def astate(self) -> str:
+        """Ask where the job is from ``async`` code, as ``state`` does."""
+        return await in_thread(self.state)
+
+    def result(self, timeout: float | timedelta | None = None) -> R_co:
+        """Wait until the job has ended, through all retries, and return its result.
+
+        This polls the server at least twice a second. Do not call it inside a task:
+        when waiting jobs fill all slots, the jobs that they wait for never start. Use
+        ``current_job().call()`` there, which waits without a slot.
+
+        Args:
+            timeout: The longest wait, in seconds or as a timedelta. 0 checks once.
+                ``None`` waits without limit, and so for ever if the result has expired,
+                unless the handle is from an enqueue with ``once`` or from ``find``.
+
+        Returns:
+            What the task returned, converted as its return annotation says.
+
+        Raises:
+            JobFailed: The job is a dead letter, or has expired. The message includes
+                the task's traceback.
+            JobCancelled: The job was cancelled.
+            ResultExpired: The job's name for ``once`` has outlived its result.
+            TimeoutError: There was no result in time. The job is not cancelled.
+            ValueError: The task stores no results, since its ``result_ttl`` is 0.
+            SerializationError: The result does not fit the return annotation.
+
+        Examples:
+            ```pycon
+            >>> job = add.enqueue(2, 3)
+            >>> job.result(timeout=10)
+            5
+            >>> print(job.status)
+            SUCCESSFUL
+            ```
+        """
+        pauses = self._pauses(timeout)
+        self._poll()
+        while not self.is_finished:
+            time.sleep(next(pauses))
+            self._poll()
+        return self.return_value
+
+    async def aresult(self, timeout: float | timedelta | None = None) -> R_co:
+        """Wait for the job's result without blocking the event loop.
+
+        It has the parameters, result and errors of ``result``.
+        """
+        pauses = self._pauses(timeout)
+        await in_thread(self._poll)
+        while not self.is_finished:
+            await asyncio.sleep(next(pauses))
+            await in_thread(self._poll)
+        return self.return_value
+
+    def signal(self, name: str, value: object = None) -> None:
+        """Send a value to the job's ``wait_for``, and wake the job if it is waiting.
+
+        A signal may come before the wait, even before the job starts. The first value
+        that fits the wait's type counts. Later values change nothing, so a signal is
+        safe to resend. ``TaskContext.wait_for`` has an example.
+
+        Args:
+            name: The signal's name, of 1 to 200 characters.
+            value: What ``wait_for`` returns: any value that pydantic can write as JSON.
+                If it does not fit the wait's type, the worker logs and drops it.
+
+        Raises:
+            ValueError: The name is empty or too long.
+            SerializationError: The value cannot be written as JSON.
+        """
+        if not is_name(name):
+            msg = f"a signal's name is {name!r:.300}: pass 1 to {NAME_MAX} characters"
+            raise ValueError(msg)
+        text = signal_json(name, value)
+
+        def send(streams: list[str], keep_ms: int) -> None:
+            trips = send_signal(streams, self.id, name, text, keep_ms)
+            if not run_trips(trips, self.task.app.server.send):
+                message = "job %s holds %d values of the signal %r: dropping another"
+                warn(message, self.id, SIGNALS_MAX, name)
+
+        streams, others = self._search()
+        send(streams, KEEP_MS)
+        if self._rules_out(others, streams):
+            return
+        for stream in (*others.possible, *others.unavailable):
+            with suppress(NoPermissionError):
+                send([stream], _COPY_MS if stream in others.possible else KEEP_MS)
+
+    async def asignal(self, name: str, value: object = None) -> None:
+        """Send a signal to the job from ``async`` code.
+
+        It has the parameters and errors of ``signal``.
+        """
+        await in_thread(self.signal, name, value)
+
+    def cancel(self, *, any_state: bool = False) -> bool:
+        """Cancel the job if it is scheduled, or with ``any_state`` if it is unfinished.
+
+        A running job is ``CANCELLED`` at once and begins no further step. Its code is
+        not interrupted, and it keeps its key until that code has ended. Cancelling a
+        workflow runs no undo.
+
+        Args:
+            any_state: Also cancel a job that is waiting, running, retrying or
+                suspended. Its children are cancelled too, and those that are dead
+                letters are discarded.
+
+        Returns:
+            Whether this call cancelled the job. It is always ``False`` for a finished
+            job, a dead letter, and a job that is still a row in the outbox.
+
+        Examples:
+            ```pycon
+            >>> add.using(run_after=timedelta(hours=1)).enqueue(2, 3).cancel()
+            True
+            >>> add.enqueue(2, 3).cancel()  # This job is not scheduled.
+            False
+            ```
+        """
+        cancel = self._cancel_unfinished if any_state else self._cancel_scheduled
+        streams, others = self._search()
+        if cancel(streams):
+            return True
+        if self._rules_out(others, streams):
+            return False
+        for stream in (*others.likely, *others.unavailable):
+            with suppress(NoPermissionError):
+                if cancel([stream]):
+                    return True
+        return False
+
+    async def acancel(self, *, any_state: bool = False) -> bool:
+        """Cancel the job from ``async`` code.
+
+        It has the parameters, result and errors of ``cancel``.
+        """
+        return await in_thread(self.cancel, any_state=any_state)
+
+    @cached_property
+    def _locator(self) -> Locator:
+        return Locator(self.task.app, self.id, self._place, may_move=self._may_move)
+
+    def _poll(self) -> None:
+        """Refresh the job. Raise if it is named, and no result will come."""
+        self.refresh()
+        if self.is_finished or not self._is_named or self.state() not in _NO_MORE_RUNS:
+            return
+        time.sleep(_LATE_RESULT_S)
+        state = self.state()
+        self.refresh()
+        if self.is_finished or state not in _NO_MORE_RUNS:
+            return
+        ended = "is a dead letter" if state == "dead" else "has ended or was deleted"
+        msg = (
+            f"job {self.id} {ended}, and its result is gone: {self.task.name} has a"
+            f" result_ttl of {self.task.result_ttl:g} s; make that as long as once_for"
+        )
+        raise JobFailed(msg) if state == "dead" else ResultExpired(msg)
+
+    def _cancel_scheduled(self, streams: list[str]) -> bool:
+        pool = self.task.app.server
+        for stream, ticket in self._locator.tickets(streams):
+            if not pool.call("XDEL", stream, ticket):
+                return False
+            deleted = cancelling.Deleted(self.id, ticket, "scheduled")
+            trips = cancelling.end_cancelled(stream, [deleted], self.task.result_ttl)
+            run_trips(trips, pool.send).raise_failure()
+            self.status = JobStatus.CANCELLED
+            return True
+        return False
+
+    def _cancel_unfinished(self, streams: list[str]) -> bool:
+        self._read(streams)
+        if self.status in (JobStatus.SUCCESSFUL, JobStatus.CANCELLED):
+            return False  # Without a search. A failed job may have been redriven.
+        for place in self._locator.places(streams):
+            trips = cancelling.cancel(place, self.task.result_ttl)
+            if run_trips(trips, self.task.app.server.send):
+                self.status = JobStatus.CANCELLED
+                return True
+        return False
+
+    def _read(self, streams: list[str]) -> None:
+        """Update the status and the progress, and note a stream that has the job."""
+        read = "MGET", *(result_key(stream, self.id) for stream in streams)
+        fields = ("progress", "entry") if self._may_be_elsewhere else ("progress",)
+        asked = [(stream, field) for stream in streams for field in fields]
+        looks = [("HGET", steps_key(one, self.id), field) for one, field in asked]
+        *texts, results = self.task.app.server.send([*looks, read])
+        raise_first_error([results])
+        for (stream, field), text in zip(asked, texts, strict=True):
+            if not isinstance(text, str):  # The user may not be allowed HGET.
+                continue
+            if field == "progress":
+                self.progress = json.loads(text)
+            else:
+                self._stream = stream
+        for stream, text in zip(streams, results, strict=True):
+            if text:
+                self._record = json.loads(text)
+                self.status = JobStatus(self._record["status"])
+                self.progress = self._record.get("progress", self.progress)
+                if self._may_be_elsewhere:
+                    self._stream = stream
+
+    @property
+    def _may_be_elsewhere(self) -> bool:
+        return self._in_any_queue and not self._stream
+
+    def _look_elsewhere(self, own: list[str]) -> str:
+        """Return the job's stream, or "". A long wait for the result is worth one
+        wider search."""
+        search = Search(self.task, self.id, own)
+        if time.monotonic() < self._search_at:
+            return search.by_keys()
+        self._search_at = math.inf
+        return search.everywhere().stream
+
+    def _search(self) -> tuple[list[str], Found]:
+        """Return the job's stream, or else those of its task and the others to try."""
+        own = self._streams()
+        if not self._may_be_elsewhere:
+            return own, Found()
+        found = Search(self.task, self.id, own).everywhere()
+        self._stream = found.stream
+        if found.stream:
+            return [found.stream], found
+        return own, found
+
+    def _rules_out(self, others: Found, own: list[str]) -> bool:
+        """Tell whether a full scan finds the job in its own queue. That is only worth
+        it to avoid the wait for an unavailable one."""
+        return bool(others.unavailable) and any(self._locator.places(own))
+
+    def _streams(self) -> list[str]:
+        if self._stream:
+            return [self._stream]
+        return all_streams(self.task.app.server, self.task.queue)
+
+    def _pauses(self, timeout: float | timedelta | None) -> Iterator[float]:
+        """Return the seconds to sleep between polls for the result.
+
+        Each is a tenth of the time waited so far, and at most half a second.
+        """
+        if not self.task.result_ttl:
+            msg = f"{self.task.name} keeps no results: give it a result_ttl above 0"
+            raise ValueError(msg)
+        timeout_s = math.inf if timeout is None else total_seconds(timeout)
+        if timeout_s != 0 and not self.is_finished:
+            self._warn_in_a_task()
+        began = time.monotonic()
+        if timeout_s != 0:
+            self._search_at = began + _SEARCH_AFTER_S
+
+        def pause() -> float:
+            waited = time.monotonic() - began
+            left = timeout_s - waited
+            if left <= 0:
+                msg = f"job {self.id} has no result after {timeout_s:g} s"
+                raise TimeoutError(msg)
+            return min(max(waited / 10, 0.002), 0.5, left)
+
+        return iter(pause, None)
+
+    def _warn_in_a_task(self) -> None:
+        running = current_job()
+        if running.task and running.task not in _warned:
+            _warned.add(running.task)
+            warn(
+                "job %s of %s waits for the result of %s: when such jobs fill all"
+                " slots, the worker deadlocks; use current_job().call()",
+                running.id,
+                running.task,
+                self.task.name,
+            )
