@@ -26,6 +26,7 @@ from kombu.exceptions import OperationalError
 from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.client.partitions import partition_for, partition_keys
 from felixresp.tasks import App, Job, Task
+from felixresp.tasks.job import once
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.application import Application
 from felixresp.worker import Worker
@@ -104,6 +105,7 @@ CALLS = {
     "refresh": lambda _, job: (job,),
     "signal": lambda _, job: (job, "paid"),
     "cancel": lambda _, job: (job,),
+    "free_name": lambda task, _: (ended_job_with_a_name(task),),
     "result": lambda task, _: (Job(task, "done"),),
 }
 LOCAL_CALLS = {
@@ -358,6 +360,15 @@ def check_protocol(outage, old):
         assert new.read().raw == f"-LOADING {outage.named}\r\n".encode()
         assert new.is_closed()
         assert old.one(f"EXISTS {healthy}") == b":1\r\n"
+
+
+def ended_job_with_a_name(task):
+    """Return its handle, also where its shard is down."""
+    queue, value = task.queue.name, "1-0 ended scheduled"
+    job = once.named_job(task, queue, "ended", value)
+    with suppress(redis.ConnectionError):
+        task.app.server.call("SET", once._name_key(queue, task.name, "ended"), value)
+    return job
 
 
 def call(name, task, job):

@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import timedelta
 from enum import StrEnum
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from redis.exceptions import NoPermissionError
 
@@ -26,6 +26,7 @@ from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed, ResultExpired, total_seconds
 from felixresp.tasks.job.locator import Locator
 from felixresp.tasks.message import current_job
+from felixresp.tasks.queues import side_key_rule
 from felixresp.tasks.steps.checks import NAME_MAX, is_name
 from felixresp.tasks.steps.values import signal_json
 from felixresp.worker.failures import warn
@@ -61,6 +62,13 @@ class JobStatus(StrEnum):
     CANCELLED = "CANCELLED"
 
 
+class StoredName(NamedTuple):
+    """The key of a name for ``once``, and its value while the name is a job's."""
+
+    key: str
+    value: str
+
+
 class Job(Generic[R_co]):
     """A handle to an enqueued job, from ``Task.enqueue``, ``get_result`` or ``find``.
 
@@ -73,6 +81,9 @@ class Job(Generic[R_co]):
         progress (Any): The last value that the task passed to ``set_progress()``, or
             ``None``.
         task (Task): The task from which you got this handle.
+        is_repeat (bool): Whether the enqueue that returned this handle added nothing,
+            because its name for ``once`` had this job already. It is ``False`` for
+            every other handle, also for the duplicate of a ``unique`` job.
     """
 
     def __init__(
@@ -83,16 +94,17 @@ class Job(Generic[R_co]):
         *,
         in_any_queue: bool = False,
         may_move: bool = True,
-        is_named: bool = False,
+        name: StoredName | None = None,
     ) -> None:
         self.task = task
         self.id = id_
         self.status = JobStatus.PENDING
         self.progress: Any = None
+        self.is_repeat = False
         self._place = place  # The stream and XADD's reply, where they are known.
         self._stream, _ = place or ("", "")
         self._may_move = may_move  # As a scheduled job does when it comes due.
-        self._is_named = is_named  # By ``once``, so the job is known to have existed.
+        self._name = name  # A job with a name is known to have existed.
         # An ID of another form, such as a cron job's, is unique only in its queue.
         self._in_any_queue = in_any_queue and bool(time_of(id_))
         self._search_at = math.inf  # See ``_look_elsewhere``.
@@ -321,6 +333,71 @@ class Job(Generic[R_co]):
         """
         return await in_thread(self.cancel, any_state=any_state)
 
+    def free_name(self) -> bool:
+        """Free the name of a job that has ended, so that ``once`` adds a new job.
+
+        The name is freed only while it is this job's, so callers that race get one new
+        job. The job and its result stay. Discard a dead letter whose name you free: if
+        it were redriven, it would run beside the new job.
+
+        Returns:
+            Whether this call freed the name. It is ``False`` if the name is free or has
+            a newer job, and also if the request was resent after a lost reply.
+
+        Raises:
+            ValueError: The job can still run: it is scheduled, waiting, running,
+                retrying, suspended or cancelling. Or the handle is neither from
+                ``find`` nor from an enqueue with ``once``.
+
+        Examples:
+            ```pycon
+            >>> job = add.using(once="sum-18").enqueue(2, 3)
+            >>> job.result(timeout=10)
+            5
+            >>> job.free_name()
+            True
+            >>> add.using(once="sum-18").enqueue(2, 4).is_repeat
+            False
+            ```
+        """
+        if not self._name:
+            msg = (
+                f"this handle of job {self.id} has no name for once: get the job with"
+                " find(name), and free its name there"
+            )
+            raise ValueError(msg)
+        self._check_ended()
+        key, value = self._name
+        try:
+            return bool(self.task.app.server.call("DELEX", key, "IFEQ", value))
+        except NoPermissionError as error:
+            rule = side_key_rule(self._stream, "delex")
+            msg = f"{error}; free_name needs the ACL rule {rule}"
+            raise NoPermissionError(msg) from None
+
+    async def afree_name(self) -> bool:
+        """Free the job's name from ``async`` code.
+
+        It has the result and errors of ``free_name``.
+        """
+        return await in_thread(self.free_name)
+
+    def _check_ended(self) -> None:
+        """Raise ValueError if the job can still run."""
+        try:
+            state = self._locator.state_in_queue()
+        except NoPermissionError as error:
+            msg = f"{error}; free_name needs the ACL rules +xjob|get +xjob|scan"
+            raise NoPermissionError(msg) from None
+        if state in _NO_MORE_RUNS:
+            return
+        if state == "cancelling":
+            advice = 'wait until its code has ended, when state() is not "cancelling"'
+        else:
+            advice = "wait for its end, or call cancel(any_state=True) first"
+        msg = f"job {self.id} is {state}, so it keeps its name: {advice}"
+        raise ValueError(msg)
+
     @cached_property
     def _locator(self) -> Locator:
         return Locator(self.task.app, self.id, self._place, may_move=self._may_move)
@@ -328,7 +405,7 @@ class Job(Generic[R_co]):
     def _poll(self) -> None:
         """Refresh the job. Raise if it is named, and no result will come."""
         self.refresh()
-        if self.is_finished or not self._is_named or self.state() not in _NO_MORE_RUNS:
+        if self.is_finished or not self._name or self.state() not in _NO_MORE_RUNS:
             return
         time.sleep(_LATE_RESULT_S)
         state = self.state()

@@ -78,6 +78,32 @@ class Locator:
         self._last_seen = found.stream, found.entry_id
         return found
 
+    def state_in_queue(self) -> str:
+        """Return the state of a job whose place is known, or "unknown" if it has left.
+
+        Unlike ``locate`` this trusts no result, which may be stored before the job's
+        code has ended. It looks in the order in which a job moves, and so misses none:
+        the schedule, the stream, and the cancelling jobs.
+        """
+        assert self._place
+        found = self._at(self._place)
+        if found is None and self._may_move:
+            stream, ticket = self._place
+            # A job that comes due gets an entry ID above its ticket.
+            from_ticket = _cursor_at(int(ticket.partition("-")[0]))
+            found = self._scan(stream, "all", from_ticket)
+            found = found or self._scan(stream, "cancelling", "0")
+        return found.state if found else "unknown"
+
+    def _scan(self, stream: str, part: str, cursor: str) -> Located | None:
+        """Scan a part of the stream, from the cursor to its end."""
+        while True:
+            cursor, jobs = self._run(scan_for(self._id, stream, GROUP, part, cursor, 1))
+            if jobs:
+                return _unless_finished(jobs[0])
+            if cursor == "0":
+                return None
+
     def _at(self, place: Place) -> Located | None:
         stream, _ = place
         (row,) = self._run(read_jobs([place]))
@@ -107,7 +133,7 @@ class Locator:
         since_ms = time_of(self._id) - CLOCK_SKEW_MS
         if since_ms < 0:
             return None
-        cursor = f"{since_ms << 64:x}"
+        cursor = _cursor_at(since_ms)
         for part, stream in product(("scheduled", "all"), streams):
             _, jobs = self._run(scan_for(self._id, stream, GROUP, part, cursor, 1))
             if jobs:
@@ -131,6 +157,11 @@ class Locator:
             for entry in scheduled_jobs(self._app.server, stream, start, end):
                 if entry["fields"].get("id") == self._id:
                     yield stream, entry["id"]
+
+
+def _cursor_at(time_ms: int) -> str:
+    """Return the cursor of XJOB SCAN for the first entry ID of that time."""
+    return f"{time_ms << 64:x}"
 
 
 def _unless_finished(job: Located | None) -> Located | None:

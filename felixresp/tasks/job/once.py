@@ -16,7 +16,7 @@ from felixresp.client.partitions import partition_for
 from felixresp.client.round_trips import Command
 from felixresp.job_format import ONCE_PREFIX, side_key
 from felixresp.tasks.deploy.streams import all_streams
-from felixresp.tasks.job import Job
+from felixresp.tasks.job.job import Job, StoredName
 from felixresp.tasks.queues import side_key_rule
 
 if TYPE_CHECKING:
@@ -33,10 +33,20 @@ def checked_name(name: object) -> str:
     """Return a name as text. As text, True or None would be one name for all jobs."""
     if isinstance(name, bytes):
         name = name.decode("utf-8", "surrogateescape")
+    if name is not None and _prints_its_address(type(name)):
+        msg = (
+            f"the name for once is a {type(name).__name__}, whose text is only its"
+            " address in memory: pass its ID"
+        )
+        raise ValueError(msg)
     if name is None or isinstance(name, bool) or not 0 < len(str(name)) <= _NAME_MAX:
         msg = f"the name for once is {name!r:.100}: pass 1 to {_NAME_MAX} characters"
         raise ValueError(msg)
     return str(name)
+
+
+def _prints_its_address(kind: type[object]) -> bool:
+    return kind.__str__ is object.__str__ and kind.__repr__ is object.__repr__
 
 
 def check_options(task: Task[..., Any]) -> None:
@@ -74,24 +84,25 @@ def add_command(stream: str, call: Call[Any], xadd_words: Command) -> Command:
     return "XADDONCE", stream, key, ttl_ms, note, *xadd_words
 
 
-def named_job(task: Task[..., R], stream: str, value: str) -> Job[R]:
+def named_job(task: Task[..., R], stream: str, name: str, value: str) -> Job[R]:
     """Return the job of a name's value, which is also the reply of XADDONCE."""
     entry_id, _, note = value.partition(" ")
     job_id = note.removesuffix(" scheduled")
-    return Job(task, job_id, (stream, entry_id), may_move=job_id != note, is_named=True)
+    stored = StoredName(_name_key(stream, task.name, name), value)
+    return Job(task, job_id, (stream, entry_id), may_move=job_id != note, name=stored)
 
 
 def find(task: Task[..., R], name: str) -> Job[R] | None:
     pool, queue = task.app.server, task.queue
     own = partition_for(queue.name, queue.partitions, name)
     if value := pool.call("GET", _name_key(own, task.name, name)):
-        return named_job(task, own, value)
+        return named_job(task, own, name, value)
     # The queue may have had another number of partitions.
     if others := [stream for stream in all_streams(pool, queue) if stream != own]:
         values = pool.call("MGET", *(_name_key(one, task.name, name) for one in others))
         for stream, value in zip(others, values, strict=True):
             if value:
-                return named_job(task, stream, value)
+                return named_job(task, stream, name, value)
     return None
 
 

@@ -82,7 +82,7 @@ def test_the_queue_has_its_rate(app):
     assert fields_of(reply) == {"rate": "100 1000"}
 
 
-def test_a_unique_job_runs_once(app, tasks, worker):
+def test_unique_jobs_are_merged(app, tasks, worker):
     PAGE.run("Keys and unique jobs", {"send": tasks.send}, app.url)
     worker.run_until_empty()
 

@@ -272,6 +272,12 @@ def test_an_order_has_one_job(shop):
     assert shop.outcomes() == ["done"]
 
 
+def test_a_moved_reminder_is_sent_once(shop):
+    shop.read("Free a name")
+
+    assert shop.outcomes() == ["done"]
+
+
 def test_the_state_of_a_job(shop):
     shop.read("Ask where a job is")
     shop.work()
