@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import deque
 from collections.abc import Callable, Hashable, Mapping
 from contextlib import suppress
 from functools import lru_cache
@@ -26,13 +27,14 @@ class ResultCodec(Codec):
     def __init__(self, function: Callable[..., object], name: str) -> None:
         super().__init__(function, name)
         with suppress(TypeError):  # The annotation may be unhashable.
-            self._types = _shared_types(hints.cache_key(function, RESULT))
+            key: Hashable = type(self).__name__, hints.cache_key(function, RESULT)
+            self._types = _shared_types(key)
 
     def encode_result(self, value: object) -> str:
         known = self._type(RESULT)
         if known.is_any:
             try:
-                return _plain_json(value) or _with_types(value)
+                return _plain_json(value) or self._with_types(value)
             except typed.UnknownType as error:
                 return self._encode_unknown(value, str(error))
             except (ValueError, RecursionError):
@@ -42,20 +44,45 @@ class ResultCodec(Codec):
         except SerializationError:
             if self._fits(value):  # As a date does in a dict[str, Any].
                 with suppress(TypeError, ValueError, RecursionError):
-                    return _with_types(value)
+                    return self._with_types(value)
             raise
 
     def decode_result(self, record: Mapping[str, Any]) -> Any:
         is_any = self._type(RESULT).is_any
         if is_any or "types" in record:
             try:
-                value = typed.load(record["return_value"], record.get("types"))
+                data, types = record["return_value"], record.get("types")
+                value = typed.load(data, types, self._load_other)
+            except SerializationError:
+                raise
             except Exception as error:
                 problem = f"its stored types cannot be read: {error!r:.300}"
                 raise self._refusal(RESULT, problem) from None
             if is_any or self._fits(value):  # A deploy may add an annotation.
                 return value
         return super().decode_result(record)
+
+    def _with_types(self, value: object) -> str:
+        """Return what follows ``"return_value":``. Raises UnknownType or ValueError."""
+        others: deque[object] = deque()  # Their copies need not be equal to them.
+
+        def dump_other(other: object) -> tuple[Any, typed.Types]:
+            others.append(other)
+            return self._dump_other(other)
+
+        data, types = typed.dump(value, dump_other)
+        text = to_json(data).decode()
+        loaded = typed.load(json.loads(text), types, lambda *_: others.popleft())
+        if change := change_of(value, loaded):
+            raise ValueError(change)
+        return f'{text},"types":{to_json(types).decode()}' if types else text
+
+    def _dump_other(self, value: object) -> tuple[Any, typed.Types]:
+        """Dump a value whose class ``typed`` lacks. A subclass may know it."""
+        raise typed.UnknownType(type(value).__name__)
+
+    def _load_other(self, data: Any, types: list[Any]) -> Any:  # noqa: ARG002
+        raise KeyError(types[0])
 
     def _encode_unknown(self, value: object, kind: str) -> str:
         """Encode a value that has another class in it, if it equals plain JSON."""
@@ -93,12 +120,3 @@ def _plain_json(value: object) -> str:
             if values.builtin_form(json.loads(text)) == form:
                 return text
     return ""
-
-
-def _with_types(value: object) -> str:
-    """Return what follows ``"return_value":``. Raises UnknownType or ValueError."""
-    data, types = typed.dump(value)
-    text = to_json(data).decode()
-    if change := change_of(value, typed.load(json.loads(text), types)):
-        raise ValueError(change)
-    return f'{text},"types":{to_json(types).decode()}' if types else text

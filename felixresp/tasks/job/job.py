@@ -535,3 +535,32 @@ class Job(Generic[R_co]):
                 running.task,
                 self.task.name,
             )
+
+
+def dump_handle(job: Job[Any]) -> dict[str, Any]:
+    """Return, as JSON data, what a handle knows beside its job's ID and status."""
+    details = {
+        "task": job.task.name,
+        "queue": job.task.queue_name,
+        "place": job._place,
+        "may_move": job._may_move,
+        "in_any_queue": job._in_any_queue,
+        "name": job._name,
+        "is_repeat": job.is_repeat,
+    }
+    return {key: value for key, value in details.items() if value not in (None, False)}
+
+
+def load_handle(task: Task[..., Any], id_: str, details: dict[str, Any]) -> Job[Any]:
+    """Return the handle that ``dump_handle`` was given, without asking the server."""
+    place, name = details.get("place"), details.get("name")
+    job = Job(
+        task,
+        id_,
+        tuple(place) if place else None,
+        in_any_queue=details.get("in_any_queue", False),
+        may_move=details.get("may_move", False),
+        name=StoredName(*name) if name else None,
+    )
+    job.is_repeat = details.get("is_repeat", False)
+    return job

@@ -17,6 +17,7 @@ import pytest
 
 from felixresp.client.step_format import steps_key
 from felixresp.tasks import JobFailed, Retry, current_job
+from felixresp.tasks.steps.stored import StoredSteps
 from felixresp.tasks.testing import InlineWorker
 from tests.docs.guides import saga_fates
 from tests.docs.support.commands import lines, parse
@@ -119,6 +120,25 @@ def test_a_call_returns_the_result_of_the_child(flows, read, printed):
     work(flows)
 
     assert printed() == ["to ann: Your avatar is small/me.jpg"]
+
+
+def test_each_launch_has_one_job_despite_a_repeat(flows, read, monkeypatch):
+    read(flows, "Start a job without waiting for it")
+    flows.catalog = Mock()
+    store, faults = StoredSteps._store, [OSError]
+
+    def lose_the_first_step(*args):
+        if faults:
+            raise faults.pop()
+        return store(*args)
+
+    monkeypatch.setattr(StoredSteps, "_store", lose_the_first_step)
+    jobs = [flows.launch.enqueue(7) for _ in range(2)]
+
+    started = [one.id for one in work(flows) if one.task == flows.reindex.name]
+
+    assert not faults
+    assert started == [job.result(0) for job in jobs]
 
 
 def test_a_gallery_leaves_its_failed_child_dead(flows, read, client):
