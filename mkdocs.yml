@@ -81,6 +81,7 @@ nav:
       - Python tasks:
           - guides/tasks.md
           - guides/workflows.md
+          - guides/rate-limited-api.md
           - guides/testing.md
           - guides/running-workers.md
           - guides/monitoring-workers.md
