@@ -86,6 +86,14 @@ class Page:
                 self._check(example, names)
                 after_prompt()
 
+    def run_prompts(self, heading: str, names: dict[str, Any], url: str) -> None:
+        """Run only the ``pycon`` blocks under a heading, for a test that has loaded
+        the other code as a file."""
+        for block in self._find({"pycon"}, heading):
+            code = "\n" * block.line + local(block.code, url)
+            for example in doctest.DocTestParser().get_examples(code):
+                self._check(example, names)
+
     def _check(self, example: doctest.Example, names: dict[str, Any]) -> None:
         test = doctest.DocTest([example], {}, self.path.stem, str(self.path), 0, None)
         test.globs = names  # DocTest() would copy them.
