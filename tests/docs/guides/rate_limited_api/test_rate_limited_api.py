@@ -14,8 +14,8 @@ import pytest
 
 from felixresp.tasks import ChildFailed, JobCancelled, JobFailed
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.guides import kill_points
-from tests.docs.guides.scripted_api import (
+from tests.docs.guides.rate_limited_api import kill_points
+from tests.docs.guides.rate_limited_api.scripted_api import (
     MOCK,
     ScriptedApi,
     hold,
