@@ -10,8 +10,8 @@ answers with the prompt in capitals.
 
 from __future__ import annotations
 
+import argparse
 import json
-import sys
 import threading
 import time
 from collections import deque
@@ -26,7 +26,7 @@ class Api(ThreadingHTTPServer):
     """Accepts a few calls in any second."""
 
     request_queue_size = 128
-    delay_s = 0.3  # Before an answer, and before each word of a stream.
+    delay_s = 0.3  # For each word of an answer, and for a batch of vectors.
 
     def __init__(self, port: int, handler: type[Handler]) -> None:
         super().__init__(("127.0.0.1", port), handler)
@@ -56,7 +56,8 @@ class Handler(BaseHTTPRequestHandler):
         if not self.server.accepts_call():
             self.begin(429, {"Retry-After": "1"})
         elif self.path == "/complete":
-            self.send_json({"text": request["prompt"].upper()})
+            text = request["prompt"].upper()
+            self.send_json({"text": text}, words=len(text.split()))
         elif self.path == "/embed":
             self.send_json({"vectors": [[float(len(one))] for one in request["texts"]]})
         elif self.path == "/stream":
@@ -70,8 +71,8 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header(name, value)
         self.end_headers()
 
-    def send_json(self, value: dict) -> None:
-        time.sleep(self.server.delay_s)
+    def send_json(self, value: dict, words: int = 1) -> None:
+        time.sleep(words * self.server.delay_s)
         self.begin(200, {"Content-Type": "application/json"})
         self.wfile.write(json.dumps(value).encode())
 
@@ -83,7 +84,9 @@ class Handler(BaseHTTPRequestHandler):
 
 
 def main() -> None:
-    port = int(sys.argv[1]) if sys.argv[1:] else PORT
+    parser = argparse.ArgumentParser(description="A slow, rate-limited model API.")
+    parser.add_argument("port", type=int, nargs="?", default=PORT)
+    port = parser.parse_args().port
     with Api(port, Handler) as api, suppress(KeyboardInterrupt):
         print(f"listening on http://127.0.0.1:{api.server_port}", flush=True)
         api.serve_forever()
