@@ -336,9 +336,9 @@ class Job(Generic[R_co]):
     def free_name(self) -> bool:
         """Free the name of a job that has ended, so that ``once`` adds a new job.
 
-        The name is freed only while it is this job's, so callers that race get one new
-        job. The job and its result stay. Discard a dead letter whose name you free: if
-        it were redriven, it would run beside the new job.
+        The name is freed only while it is this job's, so callers that race with the
+        same job get one new job. The job and its result stay. Discard a dead letter
+        whose name you free: if it were redriven, it would run beside the new job.
 
         Returns:
             Whether this call freed the name. It is ``False`` if the name is free or has
