@@ -26,7 +26,7 @@ from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.consumers.members import reclaim
 from felixresp.engine.groups.dlq.isolation import (
     isolates,
-    lost_attempts_ms,
+    lost_attempts,
     should_run_alone,
 )
 from felixresp.engine.groups.group import Group
@@ -162,7 +162,8 @@ def _poison_fields(
     if should_run_alone(group, id_, attempt):
         fields.append((b"isolate", 1))
     if request.lost and isolates(group):
-        fields.append((b"lost-ms", lost_attempts_ms(group, id_, attempt)))
+        lasted_ms, reason = lost_attempts(group, id_, attempt)
+        fields += (b"lost-ms", lasted_ms), (b"prior-reason", reason)
     return fields
 
 

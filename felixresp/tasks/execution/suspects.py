@@ -5,54 +5,52 @@ early losses in a row, or after three if it would be a dead letter otherwise. A 
 runs one suspect at a time. If it dies then, that job has failed, as if it had crashed
 its own process.
 
-The job's last reason marks it as a suspect. A field in its hash says that it has begun,
-since a worker can also die with a suspect that it was about to give back.
+The reason of its last nack marks a suspect, so a run that ends in a wait or an error
+clears it. A field in its hash says that it has begun, since a worker can also die with
+a suspect that it was about to give back.
 """
 
 from __future__ import annotations
 
 import random
-from itertools import takewhile
 
 from felixresp.client.round_trips import Command
 from felixresp.client.step_format import keep, steps_key
+from felixresp.job_format import WORKER_DIED
 from felixresp.tasks.errors import WorkerLost
 from felixresp.tasks.execution.delivery import Delivery
 from felixresp.tasks.execution.settlement import Settlement
 from felixresp.worker import CLAIM_MS
-from felixresp.worker.failures import Failure
 
 # A loss is early if the worker dies within two minutes. Its claims outlive it.
 EARLY_MS = 120_000 + CLAIM_MS
 ATTEMPTS_MIN = 3  # A lower ``max_attempts`` never gets a further run.
 _LOSSES = 4
-_DIED = "the whole worker died"
+_LOSSES_IF_SPENT = 3
 WAITS = (
-    f"{_DIED} several times while this job ran: a worker now runs one such job at a"
-    " time"
+    f"{WORKER_DIED} several times while this job ran: a worker now runs one such job at"
+    " a time"
 )
 BLAMED = (
-    f"{_DIED} again and again soon after this job began: does the job exceed the"
+    f"{WORKER_DIED} again and again soon after this job began: does the job exceed the"
     " container's memory limit?"
 )
-_MARK = f"{WorkerLost.__name__}: {_DIED}"  # Stored, so it must not change.
+_MARKS = WORKER_DIED, f"{WorkerLost.__name__}: {WORKER_DIED}"
 _BEGUN = "suspect"
 _WAIT_S = 1.0, 3.0
 
 
-def is_marked(job: Delivery) -> bool:
-    return job.last_reason.startswith(_MARK)
-
-
 def is_suspect(job: Delivery) -> bool:
-    """Tell whether the job is marked, and has had no late loss since."""
-    if job.lost_ms is None:
+    """Tell whether the job was marked, and has had nothing but early losses since."""
+    if not job.prior_reason.startswith(_MARKS):
         return False
-    return is_marked(job) and _early_losses(job) == len(job.lost_ms)
+    return all(map(_is_early, job.lost_ms))
 
 
 def becomes_suspect(job: Delivery, *, is_spent: bool) -> bool:
-    return _early_losses(job) >= (ATTEMPTS_MIN if is_spent else _LOSSES)
+    needed = _LOSSES_IF_SPENT if is_spent else _LOSSES
+    latest_ms = job.lost_ms[-needed:]
+    return len(latest_ms) == needed and all(map(_is_early, latest_ms))
 
 
 def given_back(retry_count: int | None = None) -> Settlement:
@@ -60,9 +58,17 @@ def given_back(retry_count: int | None = None) -> Settlement:
     return Settlement(
         "SILENT",
         delay_s=random.uniform(*_WAIT_S),
-        reason=Failure(WorkerLost(WAITS)).reason,
+        reason=WAITS.encode(),  # With "WorkerLost", each would get a process.
         retry_count=retry_count,
     )
+
+
+def amend(job: Delivery, settlement: Settlement) -> None:
+    """Complete a suspect's settlement. One that is merely given back keeps its mark."""
+    forget_start = "HDEL", _key(job), _BEGUN
+    settlement.extra_commands = *settlement.extra_commands, forget_start
+    if settlement.mode == "SILENT" and settlement.reason is None:
+        settlement.reason = WAITS.encode()
 
 
 def note_start(job: Delivery) -> list[Command]:
@@ -73,15 +79,9 @@ def read_start(job: Delivery) -> list[Command]:
     return [("HGET", _key(job), _BEGUN)]
 
 
-def forget_start(job: Delivery) -> list[Command]:
-    return [("HDEL", _key(job), _BEGUN)]
-
-
 def _key(job: Delivery) -> str:
     return steps_key(job.stream, job.job_id)
 
 
-def _early_losses(job: Delivery) -> int:
-    """Count the job's latest losses that were early."""
-    latest_first = reversed(job.lost_ms or ())
-    return len(list(takewhile(lambda ms: ms < EARLY_MS, latest_first)))
+def _is_early(lost_ms: int) -> bool:
+    return lost_ms < EARLY_MS

@@ -238,36 +238,43 @@ def test_further_restarts_can_be_free(settings):
     assert attempts(jobs, 1, 2) == [2, 2]
 
 
-def lost_ms(jobs, option="LOST"):
+def lost(jobs, option="LOST"):
     """Poll the only job."""
     (row,) = jobs.show(f"XPOLL s g a {option}")
-    return as_dict(row[2]).get("lost-ms")
+    claim = as_dict(row[2])
+    return [claim[name] for name in ("lost-ms", "prior-reason") if name in claim]
 
 
 def test_a_poll_that_asks_gets_the_latest_lost_attempts():
     jobs = Jobs(1)
     jobs.send("XGROUP CONFIG SET s g max-attempts 0 backoff none")
-    assert lost_ms(jobs, "LOST VISIBILITY 700") is None
+    assert lost(jobs, "LOST VISIBILITY 700") == []
     jobs.advance(700)
-    assert lost_ms(jobs, "VISIBILITY 200") is None
+    assert lost(jobs, "VISIBILITY 200") == []
     jobs.advance(200)
-    assert lost_ms(jobs) == [700, 200]
+    assert lost(jobs) == [[700, 200], ""]
 
-    jobs.send("XNACK s g FAIL IDS 1 1")
-    assert lost_ms(jobs, "LOST VISIBILITY 300") == []
+    jobs.send("XNACK s g FAIL IDS 1 1 REASON why")
+    assert lost(jobs, "LOST VISIBILITY 300") == [[], "why"]
     jobs.advance(300)
-    assert lost_ms(jobs) == [300]
+    assert lost(jobs) == [[300], "why"]
+
+    jobs.send("XNACK s g SILENT IDS 1 1 DELAY 0 REASON waits SUSPEND")
+    assert lost(jobs) == [[], "waits"]
 
     jobs.send("XNACK s g FAIL IDS 1 1\n XGROUP CONFIG SET s g poison-isolation no")
-    assert lost_ms(jobs) is None
+    assert lost(jobs) == []
 
 
-def test_attempts_before_a_redrive_are_not_reported_as_lost():
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_attempts_before_a_redrive_are_not_reported(is_rejected):
     jobs = failed(1)
     jobs.read("a")
+    if is_rejected:
+        jobs.send("XNACK s g FATAL IDS 1 1 REASON why")
     jobs.advance(TIMEOUT_MS)
     assert jobs.show("XDLQ REDRIVE s g ALL") == 1
-    assert lost_ms(jobs, "LOST VISIBILITY 300") is None
+    assert lost(jobs, "LOST VISIBILITY 300") == []
     jobs.advance(300)
 
-    assert lost_ms(jobs) == [300]
+    assert lost(jobs) == [[300], ""]

@@ -10,7 +10,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from felixresp.engine.groups.consumers.handouts import EXPIRIES, NACKS, Attempt
+from felixresp.engine.groups.consumers.handouts import (
+    EXPIRIES,
+    NACKS,
+    Attempt,
+    brief_reason,
+)
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 
@@ -27,19 +32,20 @@ def should_run_alone(group: Group, id_: EntryID, attempt: int) -> bool:
     return _is_last(group, attempt) and _attempt_without_nack(group, id_) is not None
 
 
-def lost_attempts_ms(group: Group, id_: EntryID, attempt: int) -> list[int]:
-    """How long the latest attempts lasted whose claims expired in a row, oldest first.
+def lost_attempts(group: Group, id_: EntryID, attempt: int) -> tuple[list[int], bytes]:
+    """How long the latest attempts lasted whose claims expired in a row, oldest first,
+    and the reason with which the delivery before them ended. None precedes a redrive.
 
     This is for workers that count attempts, and isolate poison jobs, themselves.
     """
     lasted_ms: list[int] = []
-    for one in group.histories.get(id_, ()):
-        if one.how in EXPIRIES:
-            lasted_ms.append(max(one.ended_ms - one.began_ms, 0))
-        else:
-            lasted_ms.clear()
-    before_redrive = max(len(lasted_ms) - (attempt - 1), 0)
-    return lasted_ms[before_redrive:]
+    for one in reversed(group.histories.get(id_, ())):
+        if len(lasted_ms) == attempt - 1:
+            break
+        if one.how not in EXPIRIES:
+            return lasted_ms, brief_reason(one.reason) if one.how in NACKS else b""
+        lasted_ms.insert(0, max(one.ended_ms - one.began_ms, 0))
+    return lasted_ms, b""
 
 
 def _is_last(group: Group, attempt: int) -> bool:

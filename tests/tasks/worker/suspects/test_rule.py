@@ -8,7 +8,8 @@ from threading import Event
 
 import pytest
 
-from felixresp.tasks import App, WorkerLost, current_job
+from felixresp.client.step_format import steps_key
+from felixresp.tasks import App, Retry, WorkerLost, current_job
 from felixresp.tasks.execution import Delivery, Run, suspects
 from tests.support.replies import as_dict
 from tests.support.waiting import until
@@ -59,9 +60,9 @@ class Worker:
             job = replace(job, lost_ms=lost_ms)
         run = Run(self.app, job, Event())
         ending = run.call()
-        settle(run, ending)
         if suspects.is_suspect(job):
-            self.app.server.send(suspects.forget_start(job))
+            suspects.amend(job, ending.settlement)
+        settle(run, ending)
         return ending
 
     def letter(self):
@@ -166,21 +167,50 @@ def test_a_suspect_that_is_lost_late_is_not_blamed(app, worker):
     assert worker.run(late=1).outcome == "done"
 
 
-def test_a_redriven_suspect_that_still_kills_dies_again(app, worker):
+def test_a_redriven_job_begins_anew(app, worker):
     app.task(max_attempts=3)(nothing).enqueue()
-    worker.die(3)
-    worker.run()
-    worker.die()
-    assert worker.run().outcome == "dead"
-
-    worker.call("XDLQ REDRIVE", "ALL")
-    worker.die()
-    outcomes = [worker.run().outcome]
     for _ in range(2):
+        worker.die(3)
+        assert worker.run().outcome == "postponed"
         worker.die()
-        outcomes.append(worker.run().outcome)
+        assert worker.run().outcome == "dead"
+        worker.call("XDLQ REDRIVE", "ALL")
 
-    assert outcomes == ["postponed", "retry", "dead"]
+
+@pytest.mark.parametrize("is_workflow", [False, True])
+def test_a_run_that_ends_in_a_wait_clears_the_suspicion(app, worker, is_workflow):
+    waits = []
+
+    @app.task
+    def task():
+        if waits and is_workflow:
+            current_job().sleep(waits.pop(), 3600)
+        elif waits:
+            waits.clear()
+            raise Retry(3600, counts=False)
+
+    task.enqueue()
+    worker.die(4)
+    worker.run()
+    waits.append("pause")
+    assert worker.run().outcome == "suspended"
+
+    job = worker.poll()
+    assert not suspects.is_suspect(job)
+    worker.lose(job)
+    assert worker.run().outcome == "done"
+
+
+def test_a_suspect_waits_while_its_start_cannot_be_stored(app, worker):
+    job = app.task(nothing).enqueue()
+    worker.die(4)
+    worker.run()
+    app.server.call("SET", key := steps_key("default", job.id), "no hash")
+
+    assert worker.run().outcome == "postponed"
+    app.server.call("DEL", key)
+    worker.die()
+    assert worker.run().outcome == "retry"
 
 
 def test_a_suspect_runs_and_is_blamed_without_permission_for_its_hash(server, app):
