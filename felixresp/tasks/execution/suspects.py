@@ -48,7 +48,9 @@ def is_suspect(job: Delivery) -> bool:
 
 
 def becomes_suspect(job: Delivery, *, is_spent: bool) -> bool:
-    needed = _LOSSES_IF_SPENT if is_spent else _LOSSES
+    needed = _LOSSES
+    if is_spent:  # A wait may have cleared it, but not given back its attempts.
+        needed = 1 if job.last_reason.startswith(_MARKS) else _LOSSES_IF_SPENT
     latest_ms = job.lost_ms[-needed:]
     return len(latest_ms) == needed and all(map(_is_early, latest_ms))
 

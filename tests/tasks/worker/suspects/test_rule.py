@@ -201,6 +201,24 @@ def test_a_run_that_ends_in_a_wait_clears_the_suspicion(app, worker, is_workflow
     assert worker.run().outcome == "done"
 
 
+def test_a_cleared_suspect_does_not_die_of_the_next_kill(app, worker):
+    waits = []
+
+    @app.task(max_attempts=3)
+    def task():
+        if waits:
+            raise waits.pop()
+
+    task.enqueue()
+    worker.die(3)
+    worker.run()
+    waits.append(Retry(3600, counts=False))
+    assert worker.run().outcome == "suspended"
+    worker.die()
+
+    assert [worker.run().outcome for _ in range(2)] == ["postponed", "done"]
+
+
 def test_a_suspect_waits_while_its_start_cannot_be_stored(app, worker):
     job = app.task(nothing).enqueue()
     worker.die(4)
