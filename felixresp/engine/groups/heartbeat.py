@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from felixresp.engine.groups.cancelling import cancel_of
-from felixresp.engine.groups.consumers.handouts import CANCEL, KILL, Member
+from felixresp.engine.groups.consumers.handouts import CANCEL, EXPIRIES, KILL, Member
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import extend
 from felixresp.engine.groups.timeouts import deadline_of
@@ -13,7 +13,7 @@ from felixresp.engine.groups.xclaim import ClaimOptions, claim
 from felixresp.engine.ids import EntryID
 
 _REPLIES = {CANCEL: -1, KILL: -2}
-_EXPIRED = b"lapse", b"disconnect", b"restart"
+_EXPIRED = *EXPIRIES, b"restart"
 _FRESH_SHARE = 0.7  # Of its time. A claim with more left is not worth an fsync.
 
 

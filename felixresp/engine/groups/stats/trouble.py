@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from felixresp.engine.groups.consumers.handouts import EXPIRIES
 from felixresp.engine.groups.consumers.prefetch import started_ms
 from felixresp.engine.ids import EntryID
 
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 _FAILING_MS: Final = 300_000  # Retries that span less are routine.
 _FAILURES_MIN: Final = 2
-_FAILED: Final = (b"fail", b"lapse", b"disconnect")  # How such attempts end.
+_FAILED: Final = (b"fail", *EXPIRIES)  # How such attempts end.
 LOOKS_MAX: Final = 1000
 
 
