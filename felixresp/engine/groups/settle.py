@@ -22,6 +22,7 @@ from felixresp.engine.groups.consumers.handouts import (
     SUSPEND,
     Member,
     brief_reason,
+    is_own_wait,
 )
 from felixresp.engine.groups.consumers.progress import (
     note_entry,
@@ -39,7 +40,6 @@ from felixresp.engine.groups.timeouts import is_over
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import may_be_gone
-from felixresp.job_format import UNCOUNTED_RETRY
 
 SILENT, FAIL, FATAL = b"SILENT", b"FAIL", b"FATAL"
 Receipt = tuple[EntryID, int]  # The entry's ID and its hand-out's nonce.
@@ -224,19 +224,14 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
 def _is_success(group: Group, ids: list[EntryID], options: Nack) -> bool:
     """Whether a suspension is a success for the breaker. A job's first one is, since
     its ack may be days away. A later one can be a mere look at its children."""
-    if not _is_own_wait(options.reason):
+    if not is_own_wait(options.reason):
         return False
     return not all(_has_waited(group, id_) for id_ in ids)
 
 
 def _has_waited(group: Group, id_: EntryID) -> bool:
     history = group.histories.get(id_, ())
-    return any(one.how == SUSPEND and _is_own_wait(one.reason) for one in history)
-
-
-def _is_own_wait(reason: bytes) -> bool:
-    """Whether the job waits by its own choice, not because a service has refused it."""
-    return not reason.startswith(UNCOUNTED_RETRY.encode())
+    return any(one.how == SUSPEND and is_own_wait(one.reason) for one in history)
 
 
 def _plan_nack(

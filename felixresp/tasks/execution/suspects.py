@@ -5,9 +5,10 @@ early losses in a row, or after three if it would be a dead letter otherwise. A 
 runs one suspect at a time. If it dies then, that job has failed, as if it had crashed
 its own process.
 
-The reason of its last nack marks a suspect, so a run that ends in a wait or an error
-clears it. A field in its hash says that it has begun, since a worker can also die with
-a suspect that it was about to give back.
+The reason of its last nack marks a suspect, so an error or a workflow's wait clears it.
+The server leaves out runs that were merely interrupted. A field in the job's hash says
+that it has begun, since a worker can also die with a suspect that it was about to give
+back.
 """
 
 from __future__ import annotations

@@ -266,6 +266,23 @@ def test_a_poll_that_asks_gets_the_latest_lost_attempts():
     assert lost(jobs) == []
 
 
+@pytest.mark.parametrize(
+    "options", ["", "DELAY 0 REASON Retry(counts=False) SUSPEND"], ids=["drain", "429"]
+)
+def test_an_interrupted_run_does_not_end_the_row_of_lost_attempts(options):
+    jobs = Jobs(1)
+    jobs.send("XGROUP CONFIG SET s g max-attempts 0 backoff none")
+    lost(jobs)
+    jobs.send("XNACK s g FAIL IDS 1 1 REASON why")
+    for lasts_ms in 700, 200:
+        lost(jobs, f"VISIBILITY {lasts_ms}")
+        jobs.advance(lasts_ms)
+        lost(jobs)
+        jobs.send(f"XNACK s g SILENT IDS 1 1 {options}")
+
+    assert lost(jobs) == [[700, 200], "why"]
+
+
 @pytest.mark.parametrize("is_rejected", [False, True])
 def test_attempts_before_a_redrive_are_not_reported(is_rejected):
     jobs = failed(1)

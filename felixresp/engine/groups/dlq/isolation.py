@@ -13,8 +13,10 @@ from typing import Final
 from felixresp.engine.groups.consumers.handouts import (
     EXPIRIES,
     NACKS,
+    SUSPEND,
     Attempt,
     brief_reason,
+    is_own_wait,
 )
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
@@ -42,10 +44,19 @@ def lost_attempts(group: Group, id_: EntryID, attempt: int) -> tuple[list[int], 
     for one in reversed(group.histories.get(id_, ())):
         if len(lasted_ms) == attempt - 1:
             break
+        if _was_interrupted(one):
+            continue
         if one.how not in EXPIRIES:
             return lasted_ms, brief_reason(one.reason) if one.how in NACKS else b""
         lasted_ms.insert(0, max(one.ended_ms - one.began_ms, 0))
     return lasted_ms, b""
+
+
+def _was_interrupted(delivery: Attempt) -> bool:
+    """Whether a drain or a service cut the run short: that clears no job."""
+    if delivery.how == SUSPEND:
+        return not is_own_wait(delivery.reason)
+    return delivery.how == b"silent" and not delivery.reason
 
 
 def _is_last(group: Group, attempt: int) -> bool:

@@ -177,22 +177,22 @@ def test_a_redriven_job_begins_anew(app, worker):
         worker.call("XDLQ REDRIVE", "ALL")
 
 
-@pytest.mark.parametrize("is_workflow", [False, True])
-def test_a_run_that_ends_in_a_wait_clears_the_suspicion(app, worker, is_workflow):
-    waits = []
+def sleeper(app, pauses, **options):
+    """Return a task that sleeps once for each name that is put in the list."""
 
-    @app.task
+    @app.task(**options)
     def task():
-        if waits and is_workflow:
-            current_job().sleep(waits.pop(), 3600)
-        elif waits:
-            waits.clear()
-            raise Retry(3600, counts=False)
+        if pauses:
+            current_job().sleep(pauses.pop(), 3600)
 
-    task.enqueue()
+    return task
+
+
+def test_a_workflows_wait_clears_the_suspicion(app, worker):
+    sleeper(app, pauses := []).enqueue()
     worker.die(4)
     worker.run()
-    waits.append("pause")
+    pauses.append("pause")
     assert worker.run().outcome == "suspended"
 
     job = worker.poll()
@@ -202,21 +202,48 @@ def test_a_run_that_ends_in_a_wait_clears_the_suspicion(app, worker, is_workflow
 
 
 def test_a_cleared_suspect_does_not_die_of_the_next_kill(app, worker):
-    waits = []
-
-    @app.task(max_attempts=3)
-    def task():
-        if waits:
-            raise waits.pop()
-
-    task.enqueue()
+    sleeper(app, pauses := [], max_attempts=3).enqueue()
     worker.die(3)
     worker.run()
-    waits.append(Retry(3600, counts=False))
+    pauses.append("pause")
     assert worker.run().outcome == "suspended"
     worker.die()
 
     assert [worker.run().outcome for _ in range(2)] == ["postponed", "done"]
+
+
+def test_a_job_that_is_told_to_wait_between_its_kills_is_blamed(app, worker):
+    refusals = []
+
+    @app.task(max_attempts=3)
+    def task():
+        if refusals:
+            raise refusals.pop()
+
+    def wait_and_die():
+        refusals.append(Retry(3600, counts=False))
+        assert worker.run().outcome == "suspended"
+        worker.die()
+
+    task.enqueue()
+    for _ in range(3):
+        wait_and_die()
+    assert worker.run().outcome == "postponed"
+    wait_and_die()
+
+    assert worker.run().outcome == "dead"
+    assert "memory limit" in worker.letter()["reason"]
+
+
+@pytest.mark.parametrize("deaths_before", [1, 2, 3])
+def test_a_drain_between_the_kills_changes_nothing(app, worker, deaths_before):
+    app.task(max_attempts=3)(nothing).enqueue()
+    worker.die(deaths_before)
+    worker.call("XNACK", "SILENT", "IDS", 1, worker.poll().receipt)
+    worker.die(3 - deaths_before)
+
+    assert [worker.run().outcome for _ in range(2)] == ["postponed", "done"]
+    assert worker.heard == []
 
 
 def test_a_suspect_waits_while_its_start_cannot_be_stored(app, worker):
