@@ -249,5 +249,11 @@ def up_to(cursor: bytes, now: int) -> str:
 
 def entry_time(id_: bytes, now: int) -> str:
     """Return when an entry was enqueued, or its ID if that is not a timestamp."""
+    ms = enqueued_at(id_, now)
+    return timestamp(ms, now) if ms else printable(id_)
+
+
+def enqueued_at(id_: bytes, now: int) -> int:
+    """Return the time in an entry's ID, or 0 if that is not a timestamp."""
     ms = int(id_.partition(b"-")[0] or b"0")
-    return timestamp(ms, now) if _EARLIEST_MS < ms <= now + 1000 else printable(id_)
+    return ms if _EARLIEST_MS < ms <= now + 1000 else 0

@@ -18,6 +18,15 @@ def task_call(
 ) -> str | None:
     """Return one escaped line of at most ``columns``; None if this is no task job.
     Values may be cut short or malformed."""
+    parts = call_parts(fields, columns)
+    return truncate(f"{parts[0]}({parts[1]})", columns) if parts else None
+
+
+def call_parts(
+    fields: Iterable[tuple[bytes, bytes]], columns: int
+) -> tuple[str, str] | None:
+    """Return the task and the arguments, escaped. Each is whole, or has enough for
+    ``columns``."""
     first: dict[bytes, bytes] = {}
     for name, value in fields:
         if name in CALL_FIELDS:
@@ -28,8 +37,7 @@ def task_call(
         _arguments(first.get(b"args", b""), "[", "]"),
         _arguments(first.get(b"kwargs", b""), "{", "}"),
     )
-    call = f"{printable(first[b'task'])}({', '.join(filter(None, arguments))})"
-    return truncate(call, columns)
+    return printable(first[b"task"]), ", ".join(filter(None, arguments))
 
 
 def _arguments(data: bytes, opening: str, closing: str) -> str:

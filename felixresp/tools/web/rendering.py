@@ -29,6 +29,7 @@ from felixresp.tools.queries.steps import GROUP
 from felixresp.tools.queries.text_replies import as_bytes
 from felixresp.tools.web.links import in_url, link, name_in_url
 from felixresp.tools.web.way_back import back_value
+from felixresp.tools.web.widgets import job_rows, signs
 from felixresp.tools.web.widgets.charts import chart, outcomes, run_times, shares
 from felixresp.tools.web.widgets.field_values import read_value
 
@@ -56,6 +57,7 @@ class Rendering:
             "up_to": explanations.up_to,
             "in_url": in_url,
             "iso": _iso,
+            "marked": job_rows.marked,
             "minute": lambda ms: _clock(ms)[:5],
             "timestamp": formatting.timestamp,
             "number": formatting.number,
@@ -76,6 +78,11 @@ class Rendering:
             "link": lambda route, /, **values: link(root, route, values),
             "attempt_end": explanations.attempt_end,
             "badge": diagnosis.badge,
+            "badge_sign": signs.badge_sign,
+            "job_sign": signs.job_sign,
+            "call_of": job_rows.call_of,
+            "job_detail": job_rows.detail,
+            "job_when": job_rows.when,
             "group_badge": diagnosis.group_badge,
             "element_line": element_line,
             "list_finding": diagnosis.list_finding,
