@@ -30,8 +30,9 @@ from felixresp.tools.queries.text_replies import as_bytes
 from felixresp.tools.web.links import in_url, link, name_in_url
 from felixresp.tools.web.way_back import back_value
 from felixresp.tools.web.widgets import job_rows, signs
-from felixresp.tools.web.widgets.charts import chart, outcomes, run_times, shares
+from felixresp.tools.web.widgets.charts import chart, shares
 from felixresp.tools.web.widgets.field_values import read_value
+from felixresp.tools.web.widgets.task_charts import outcomes, run_times
 
 HERE = Path(__file__).parent
 
