@@ -18,7 +18,7 @@ from felixresp.protocol.reply import Map, Reply
 SUCCEEDED = b"succeeded"
 # Without the times and counts, which would match most short numbers.
 _SEARCHED = b"task", b"args", b"kwargs", b"key", b"once", b"id", b"result", b"steps"
-_SHOWN = *_SEARCHED, b"delivered", b"cut"
+_SHOWN = *_SEARCHED, b"delivered", b"redriven", b"cut"
 
 
 class ScanHistory(Scan):

@@ -34,7 +34,12 @@ def history_note(history: History | None) -> str:
 
 def record_summary(job: Job, now: int) -> str:
     attempts = counted(job.attempts, "attempt")
-    text = f"The job succeeded at {timestamp(job.since, now)} UTC, after {attempts}."
+    text = f"The job succeeded at {timestamp(job.since, now)} UTC, after {attempts}"
+    if (redriven := job.field(b"redriven")).isdigit():
+        times = "once" if int(redriven) == 1 else counted(int(redriven), "time")
+        text += f" since its last redrive. It was a dead letter {times}, and its"
+        text += " earlier attempts are not counted"
+    text += "."
     if cut := printable(b", ".join(job.field(b"cut").split())):
         text += f" Only the first {RECORD_VALUE_BYTES} bytes are kept of: {cut}."
     return text
@@ -46,6 +51,7 @@ def record_fields(job: Job, now: int) -> Fields:
     if (enqueued := entry_time(job.id, now)) != printable(job.id):
         times.append((b"Enqueued", enqueued))
     if (delivered := job.field(b"delivered")).isdigit():
-        times.append((b"First delivered", timestamp(int(delivered), now)))
+        label = b"Delivered again" if job.field(b"redriven") else b"First delivered"
+        times.append((label, timestamp(int(delivered), now)))
     values = [field for field in job.fields if field[0] not in (b"delivered", b"cut")]
     return [(name, f"{time} UTC".encode()) for name, time in times] + values

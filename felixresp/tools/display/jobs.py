@@ -81,7 +81,10 @@ def progress(job: Job, now: int) -> str:
     if job.state in ("dead", "succeeded") and job.since:
         ended = "failed" if job.state == "dead" else "finished"
         worker = f" on {printable(job.consumer)}" if job.consumer else ""
-        return f"{ended} {timestamp(job.since, now)}{worker}, attempt {job.attempts}"
+        attempt = f"attempt {job.attempts}"
+        if job.state == "succeeded" and job.field(b"redriven"):
+            attempt += " after a redrive"
+        return f"{ended} {timestamp(job.since, now)}{worker}, {attempt}"
     time = entry_time(job.id, now)
     return f"enqueued {time}" if time != printable(job.id) else "time unknown"
 

@@ -49,6 +49,21 @@ def test_a_record_has_the_call_and_its_outcome(driver):
     assert driver.show("XPENDING s g")[0] == 5
 
 
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("redrives", [1, 2])
+def test_a_record_counts_the_redrives(driver, redrives, is_late):
+    driver.script("XGROUP CONFIG SET s g max-attempts 1")
+    for _ in range(redrives):
+        driver.script("XNACK s g FAIL IDS 1 1-0\nXDLQ REDRIVE s g 1-0\nXPOLL s g c")
+    if is_late:
+        driver.script("XNACK s g FAIL IDS 1 1-0")
+
+    driver.script(finish(1))
+
+    (record,) = records(driver)
+    assert (record["attempts"], record["redriven"]) == ("1", str(redrives))
+
+
 def test_long_values_are_cut_between_characters(driver):
     driver.script(f"XADD s 7 id_prefix cron- args {'€' * 400}\nXPOLL s g c")
 

@@ -130,6 +130,21 @@ def test_a_job_is_shown_by_either_id(server, redis, call, reader, user, stays):
     assert "goes back to" in call(f"{LIST} --text bob", url)
 
 
+def test_a_record_tells_of_a_redrive(redis, call):
+    entry = redis.xadd("mail", {"task": "send", "id": "own"})
+    redis.execute_command("XPOLL mail workers w1")
+    redis.execute_command("XNACK mail workers FATAL IDS 1", entry)
+    call("dead redrive mail own --yes")
+    redis.execute_command("XPOLL mail workers w1")
+    record = side_key("mail", HISTORY_NAME), 1000, entry, "", ""
+    redis.execute_command("XJOB FINISH mail workers", *record)
+
+    text = " ".join(call("jobs show mail own").split())
+    assert "1 attempt since its last redrive. It was a dead letter once" in text
+    assert "First delivered" not in text
+    assert "redrive" in call(LIST)
+
+
 @pytest.mark.parametrize("has_result", [True, False])
 @pytest.mark.parametrize("kind", ["generated", "ahead", "custom", "cron"])
 def test_find_has_the_record_under_its_queue(redis, call, kind, has_result):

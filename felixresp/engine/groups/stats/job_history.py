@@ -41,12 +41,14 @@ def record_of(
     entry_id = format_id(id_)
     own_id = value_of(entry, b"id") or value_of(entry, b"id_prefix") + entry_id
     attempts, first_ms = _attempts_and_first_delivery(group, id_)
+    redrives = _redrives(group, id_)
     values = [(name, value_of(entry, name)) for name in _COPIED]
     values += [
         (b"id", own_id),
         (b"entry", entry_id),
         (b"attempts", digits_of(attempts)),
         (b"delivered", digits_of(first_ms + to_wall_ms) if first_ms else b""),
+        (b"redriven", digits_of(redrives) if redrives else b""),
         (b"result", result),
         (b"steps", steps),
     ]
@@ -71,6 +73,13 @@ def _attempts_and_first_delivery(group: Group, id_: EntryID) -> tuple[int, int]:
     if letter is not None:
         return letter.attempts, letter.first_delivered_ms
     return 1, 0  # A crash has lost the delivery.
+
+
+def _redrives(group: Group, id_: EntryID) -> int:
+    if letter := group.dead_letters.redriven.get(id_):
+        return letter.redriven + 1
+    letter = group.dead_letters.listed.get(id_)  # The ack has come late.
+    return letter.redriven if letter else 0
 
 
 def _capped(values: list[tuple[bytes, bytes]]) -> list[bytes]:
