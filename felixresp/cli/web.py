@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Sequence
 
-from felixresp.cli.failures import Parser, fail
+from felixresp.cli.failures import Parser, fail, raise_on_signals
 from felixresp.cli.server_argument import DEFAULT, URL_VARIABLE, is_server_url
 from felixresp.client.url import own_url
 from felixresp.redaction import may_hold_password
@@ -20,6 +20,7 @@ See docs/operate/dashboard.md."""
 _EXAMPLES = """\
 examples:
   felixresp web
+  felixresp web --demo
   felixresp web rediss://10.0.0.5:6379 --public-url https://ops.example/queues
 """
 _NO_LIBRARY = f"the dashboard needs more packages: {install_hint('web')}"
@@ -42,7 +43,20 @@ def run(argv: Sequence[str]) -> int:
             parser().error("name the server only once")
         else:
             args.server = url
-    server = args.server or _default_server()
+    if not args.demo:
+        return _serve(args.server or _default_server(), args)
+    if args.server:
+        parser().error("--demo starts a server of its own: leave out the URL")
+    from felixresp.cli.web_demo import running_shop  # noqa: PLC0415
+
+    raise_on_signals()
+    with running_shop() as server:
+        return _serve(server, args)
+
+
+def _serve(server: str, args: argparse.Namespace) -> int:
+    from felixresp.tools.web import serving  # noqa: PLC0415  # Optional dependencies.
+
     try:
         serving.run(
             server,
@@ -86,6 +100,11 @@ def parser() -> argparse.ArgumentParser:
         action="append",
         default=[],
         help="the server's URL; one that begins with http is the same as --public-url",
+    )
+    command.add_argument(
+        "--demo",
+        action="store_true",
+        help="show a small shop's jobs on a temporary server, which ends with Ctrl-C",
     )
     command.add_argument(
         "--listen",
