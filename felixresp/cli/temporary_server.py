@@ -1,4 +1,4 @@
-"""A throwaway server for the demo and the pytest fixtures.
+"""A throwaway server for the demos and the pytest fixtures.
 
 The server is a child process that runs this file. It exits and deletes its data when
 the parent exits, even if the parent is killed.
@@ -31,14 +31,27 @@ def temporary_server(*flags: str) -> Iterator[int]:
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        env={k: v for k, v in os.environ.items() if not k.startswith("FELIX_")},
+        env=plain_environment(),
         start_new_session=True,  # The parent may still need the server after Ctrl-C.
         text=True,
     ) as process:
+        assert process.stdin is not None
         try:
-            yield _read_port(process)
-        finally:
-            process.terminate()
+            port = _read_port(process)
+            try:
+                yield port
+            finally:  # A fork of ours may hold the server's stdin open.
+                process.terminate()
+                process.wait()
+        finally:  # SIGTERM would make a server that is starting leave its directory.
+            process.stdin.close()
+            process.wait()
+
+
+def plain_environment() -> dict[str, str]:
+    """This process's environment, without the variables that configure felixresp."""
+    ours = "FELIX_", "FELIXRESP_"
+    return {k: v for k, v in os.environ.items() if not k.startswith(ours)}
 
 
 def _read_port(process: subprocess.Popen[str]) -> int:
@@ -60,12 +73,15 @@ def _serve(flags: Sequence[str]) -> None:
     from felixresp.cli.flags import read  # noqa: PLC0415
     from felixresp.log import announce  # noqa: PLC0415
 
-    Thread(target=_stop_with_parent, args=(os.getpid(),), daemon=True).start()
+    def on_ready(line: str) -> None:
+        Thread(target=_stop_with_parent, args=(os.getpid(),), daemon=True).start()
+        announce(line)
+
     with TemporaryDirectory(prefix="felixresp-") as directory:
         settings = read(["--dir", directory, *flags], {})
         assert settings is not None
         try:
-            app.run(settings, announce)
+            app.run(settings, on_ready)
         except app.StartError as error:
             sys.exit(str(error))
 

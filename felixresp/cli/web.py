@@ -6,12 +6,16 @@ import argparse
 import os
 import re
 from collections.abc import Sequence
+from importlib.util import find_spec
 
-from felixresp.cli.failures import Parser, fail, raise_on_signals
+from felixresp.cli.failures import Parser, fail
 from felixresp.cli.server_argument import DEFAULT, URL_VARIABLE, is_server_url
+from felixresp.cli.temporary_server import DidNotStart
+from felixresp.cli.web_demo.running import running_shop
 from felixresp.client.url import own_url
 from felixresp.redaction import may_hold_password
 from felixresp.system.extras import install_hint
+from felixresp.system.support import require_posix
 
 _DESCRIPTION = """\
 Serve the web dashboard for a running felixresp: queues, workers, dead letters,
@@ -23,17 +27,14 @@ examples:
   felixresp web --demo
   felixresp web rediss://10.0.0.5:6379 --public-url https://ops.example/queues
 """
-_NO_LIBRARY = f"the dashboard needs more packages: {install_hint('web')}"
+_PACKAGES = ("aiohttp", "jinja2", "prometheus_client", "redis")
 
 
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
-    try:
-        from felixresp.tools.web import serving  # noqa: PLC0415  # Optional dependencies.
-    except ModuleNotFoundError as error:
-        if (error.name or "").startswith("felixresp"):
-            raise
-        return fail(_NO_LIBRARY)
+    if not all(map(find_spec, _PACKAGES + (("pydantic",) if args.demo else ()))):
+        hint = install_hint("tasks,web" if args.demo else "web")
+        return fail(f"the dashboard needs more packages: {hint}")
     if may_hold_password(args.listen):
         return fail("--listen takes an address, such as 127.0.0.1")
     for url in args.url:
@@ -47,11 +48,13 @@ def run(argv: Sequence[str]) -> int:
         return _serve(args.server or _default_server(), args)
     if args.server:
         parser().error("--demo starts a server of its own: leave out the URL")
-    from felixresp.cli.web_demo import running_shop  # noqa: PLC0415
-
-    raise_on_signals()
-    with running_shop() as server:
-        return _serve(server, args)
+    require_posix("the demo")
+    try:
+        with running_shop() as server:
+            print(f"a shop runs on {server}; Ctrl-C deletes its data", flush=True)
+            return _serve(server, args)
+    except DidNotStart as error:
+        return fail(error)
 
 
 def _serve(server: str, args: argparse.Namespace) -> int:
@@ -68,6 +71,8 @@ def _serve(server: str, args: argparse.Namespace) -> int:
         )
     except ValueError as error:
         return fail(str(error))
+    except BrokenPipeError:  # Of standard output, not of the listening socket.
+        raise
     except OSError as error:
         address = f"{args.listen}:{args.port}"
         reason = str(error.strerror).rpartition(": ")[2]  # Drop the repeated address.

@@ -159,6 +159,7 @@ def test_what_cannot_run_says_why(windows: Simulated) -> None:
     commands = [
         "--port 0 --logfile log",
         "--demo",
+        "web --demo",
         "worker sums:app",
         "restore backup data",
         "move data other",

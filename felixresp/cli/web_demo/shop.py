@@ -8,24 +8,28 @@ from __future__ import annotations
 
 import asyncio
 import random
+from contextlib import suppress
 from datetime import timedelta
-from smtplib import SMTPDataError, SMTPRecipientsRefused
 
-from felixresp.tasks import App, Backoff, current_job
+from felixresp.tasks import App, Backoff, QueueFull, current_job
 
 HOUR = timedelta(hours=1)
 
 app = App("unix:///dev/null")  # No server, until the demo names its own.
 for _queue in ("orders", "payments", "shipping", "mail", "images", "reports"):
-    app.configure_queue(_queue, history=1000, max_backlog=1000)
-app.configure_queue("images", rate="1 3000")
+    app.configure_queue(_queue, history=1000)
+app.configure_queue("images", rate="1 3000", max_backlog=1000)
 
 
 class CardDeclined(Exception):
     pass
 
 
-async def _work(seconds: float) -> None:
+class MailRefused(Exception):
+    pass
+
+
+async def work(seconds: float) -> None:
     await asyncio.sleep(seconds * random.uniform(0.5, 1.5))
 
 
@@ -34,7 +38,7 @@ def _is_every(nth: int, order: str) -> bool:
 
 
 async def reserve(items: list[str]) -> None:
-    await _work(1)
+    await work(1)
     if len(items) > 3 and current_job().attempt == 1:
         msg = "no reply from stock.example.com"
         raise TimeoutError(msg)
@@ -65,7 +69,7 @@ async def fulfil(order: str, customer: str, total: str, items: list[str]) -> str
 )
 async def charge(order: str, customer: str, amount: str) -> str:
     job = current_job()
-    await _work(0.6)
+    await work(0.6)
     if order.endswith("13"):
         msg = f"the card of {customer} has no funds for {amount}"
         raise CardDeclined(msg)
@@ -83,7 +87,7 @@ async def charge(order: str, customer: str, amount: str) -> str:
 
 @app.task(name="shop.book_parcel", queue="shipping", backoff=20)
 async def book_parcel(order: str, parcel: int) -> str:
-    await _work(60 if parcel == 4 else 2)  # The slow ones leave time to kill a job.
+    await work(60 if parcel == 4 else 2)  # The slow ones leave time to kill a job.
     if parcel == 3 and current_job().attempt < 3:
         msg = "ship.example.com: 503 Service Unavailable"
         raise ConnectionError(msg)
@@ -92,34 +96,37 @@ async def book_parcel(order: str, parcel: int) -> str:
 
 @app.task(name="shop.send_receipt", queue="mail", max_attempts=1)
 async def send_receipt(to: str, order: str) -> str:
-    await _work(0.3)
+    await work(0.3)
     if ".old@" in to:
-        raise SMTPRecipientsRefused({to: (550, b"no such user")})
+        msg = f"550 no such user: {to}"
+        raise MailRefused(msg)
     if random.random() < 0.03:  # By chance, so that a retry from the dashboard helps.
-        raise SMTPDataError(452, "mailbox full")
+        msg = f"452 mailbox full: {to}"
+        raise MailRefused(msg)
     return f"sent the receipt for {order}"
 
 
 @app.task(name="shop.ask_for_review", queue="mail")
 async def ask_for_review(to: str, order: str) -> str:
-    await _work(0.3)
+    await work(0.3)
     return f"asked {to} about {order}"
 
 
 @app.task(name="shop.resize_photo", queue="images")
 async def resize_photo(name: str, width: int = 800) -> str:
-    await _work(2)
+    await work(2)
     return f"{width}/{name}"
 
 
 @app.cron("* * * * *", name="shop.import_catalog", queue="reports", unique=True)
 async def import_catalog() -> int:
     skus = random.sample(range(100, 300), random.randint(12, 20))
-    await app.aenqueue_many(resize_photo.prepare(f"SKU-{sku}.jpg") for sku in skus)
+    with suppress(QueueFull):  # Someone has paused the queue.
+        await app.aenqueue_many(resize_photo.prepare(f"SKU-{sku}.jpg") for sku in skus)
     return len(skus)
 
 
 @app.cron("0 3 * * *", name="shop.sales_report", queue="reports", unique=True)
 async def sales_report() -> str:
-    await _work(10)
+    await work(10)
     return "sales.csv"
