@@ -58,6 +58,14 @@ def warn(reason: object) -> None:
         print(f"felixresp: {_SECRET.sub('***', str(reason))}", file=sys.stderr)
 
 
+def note(*lines: str) -> None:
+    """Print to standard error what an answer leaves out, after that answer."""
+    sys.stdout.flush()
+    with suppress(OSError):
+        for line in lines:
+            print(line, file=sys.stderr)
+
+
 class Terminated(KeyboardInterrupt):
     """SIGTERM has come, after ``raise_on_signals()``."""
 

@@ -37,7 +37,7 @@ SUBCOMMANDS = {
     "pause": Subcommand("jobs.pausing:PAUSE", "stop delivering a queue's jobs"),
     "resume": Subcommand("jobs.pausing:RESUME", "deliver a paused queue's jobs again"),
     "dead": Subcommand("admin.dead", "list, show, redrive or discard dead letters"),
-    "find": Subcommand("reports.find", "find a job or its result by ID, in any queue"),
+    "find": Subcommand("reports.find", "find a job by ID, name or text, in any queue"),
     "workers": Subcommand("reports.workers", "list workers and what each is running"),
     "cron": Subcommand("reports.cron", "list cron schedules, or run one now"),
     "web": Subcommand("web", "serve the web dashboard and Prometheus metrics"),

@@ -9,6 +9,7 @@ from typing import Any
 
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import add_queue, named_queue, queue_name
+from felixresp.cli.failures import note
 from felixresp.cli.jobs.filters import add_filters, explain_no_match, read_filter
 from felixresp.cli.jobs.lookup import add_job
 from felixresp.cli.jobs.showing import show
@@ -55,6 +56,7 @@ examples:
 """
 _COUNT_MAX = 100_000
 _MORE = "There are more: raise --count, or search with --text."
+_NOT_SEARCHED = "Succeeded jobs were not searched"
 _MORE_SUCCEEDED = "There are older ones: raise --count."
 _MORE_MATCH = "There are more, which a change by this filter takes too: raise --count."
 
@@ -103,34 +105,43 @@ def _list(server: Client, args: Namespace) -> int:
             print(more, file=sys.stderr)
     elif not jobs:
         print(f"No jobs of {queue_name(queue)} match.")
-        _mention_history(server, queue, args.state, filter_)
-        explain_no_match(filter_)
+        _explain_empty(server, queue, args.state, filter_)
     else:
         print(*job_table(Terminal(), jobs, queue.now, filter_), sep="\n")
         if has_more:
             print(more)
+    if filter_ and not args.state:
+        _mention_succeeded(server, queue, filter_, with_advice=not jobs)
     if not (args.json or args.state or filter_):
         _mention_dead_letters(queue)
     return 0
 
 
-def _mention_history(
+def _explain_empty(
     server: Client, queue: QueueGroup, state: str | None, filter_: Filter
 ) -> None:
-    """After an empty list, say where a job that has succeeded may be."""
-    is_search = not state and filter_ and filter_.pattern is None
-    if state != SUCCEEDED and not is_search:
+    if state == SUCCEEDED and (history := server.run(read_history(queue))):
+        print(history_note(history))
+    explain_no_match(filter_)
+
+
+def _mention_succeeded(
+    server: Client, queue: QueueGroup, filter_: Filter, *, with_advice: bool
+) -> None:
+    """After a search of all states, say that it has left out the succeeded jobs."""
+    if filter_.pattern is not None:  # A record has no reason to match.
         return
     history = server.run(read_history(queue))
-    if history is None:
-        return
-    if is_search:
+    if history and history.has_records:
         flags = {"task": filter_.task, "text": filter_.text}
         given: dict[str, Any] = {name: value for name, value in flags.items() if value}
+        if filter_.task == b"":
+            given["no_task"] = True
         command = hint("jobs list", queue.key, queue.group, state=SUCCEEDED, **given)
-        print(f"Succeeded jobs were not searched: {command}")
-    if not (is_search and history.has_records):
-        print(history_note(history))
+        note(f"{_NOT_SEARCHED}: {command}")
+    elif queue.is_of_tasks:
+        advice = history_note(history) if with_advice else ""
+        note(f"{_NOT_SEARCHED}. {advice}".rstrip())
 
 
 def _mention_dead_letters(queue: QueueGroup) -> None:

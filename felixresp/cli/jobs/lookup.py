@@ -7,6 +7,7 @@ from collections.abc import Collection
 
 from felixresp.cli.admin.missing_queue import no_job
 from felixresp.cli.admin.queue_argument import add_queue, queue_name
+from felixresp.cli.admin.succeeded import refuse_succeeded
 from felixresp.client.cancelling import UNFINISHED
 from felixresp.client.errors import FatalError
 from felixresp.client.round_trips import RoundTrips
@@ -28,7 +29,10 @@ def named_job(
     """Return the job that a command line names, or raise FatalError."""
     job = only_job(server, find_job(queue.keys, queue.group, id_, prefer), id_)
     if job is None:
+        refuse_succeeded(server, queue, id_)
         raise missing_job(server, queue, id_)
+    if job.state == "finished":  # Its entry is deleted a moment later.
+        refuse_succeeded(server, queue, job.id)
     return job
 
 

@@ -1,10 +1,11 @@
-"""XFIND: search all streams for a job's ID, and for its result.
+"""XFIND: search all streams for a job's ID or name, and for its result.
 
 There is no index of IDs, so the search makes passes over the streams, the cheapest
 first. The first looks up what the ID names: a result, an entry, a ticket. The next read
 ever more entries around the time in a generated ID, and the last reads all.
 In each pass a stream's history comes after the stream, so that a job that succeeds
-meanwhile is not missed.
+meanwhile is not missed. A name for ``once`` tells no place, so only the first pass, for
+cancelling jobs, and the last apply to it.
 docs/reference/job-format.md describes the IDs and keys.
 """
 
@@ -44,6 +45,7 @@ from felixresp.commands.row import Row
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.cancelling import kept_entry
 from felixresp.engine.groups.intervention import scheduled
+from felixresp.engine.groups.lanes.fields import value_of
 from felixresp.engine.ids import MAX_ID, EntryID, InvalidID, format_id, parse_id
 from felixresp.engine.keys.results import CELERY_RESULT
 from felixresp.engine.scheduling.schedule import Page
@@ -91,7 +93,8 @@ def xfind(ctx: Context, args: Args) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     id_, cursor = args.bytes(), args.bytes() if args else b"0"
-    if args:
+    is_name = bool(args)
+    if (is_name and args.token() != b"NAME") or args:
         raise CommandError(SYNTAX)
     if not 0 < len(id_) <= _ID_BYTES:
         raise CommandError(_BAD_ID)
@@ -100,24 +103,35 @@ def xfind(ctx: Context, args: Args) -> Answer | Unfinished:
         place = _Place(*(int(part, 16) for part in parts.groups()))
     elif cursor != b"0":
         raise CommandError(INVALID_CURSOR)
-    return run_incrementally(_Search(ctx, id_, place).run())
+    return run_incrementally(_Search(ctx, id_, place, is_name=is_name).run())
+
+
+class _ScanNames(ScanHistory):
+    """Takes the records by their name for ``once``, in place of their IDs."""
+
+    def _has_id(self, entry: bytes) -> bool:
+        return self._text == value_of(entry, b"once")
 
 
 class _Search:
     """One call. It ends with its pass, or when it has read or found enough."""
 
-    def __init__(self, ctx: Context, id_: bytes, place: _Place) -> None:
+    def __init__(
+        self, ctx: Context, id_: bytes, place: _Place, *, is_name: bool
+    ) -> None:
         self._ctx, self._id, self._place = ctx, id_, place
-        self._field = b"\r\n$2\r\nid\r\n$%d\r\n%b\r\n" % (len(id_), id_)
-        self._time_ms = time_of(id_.decode(_TEXT))
-        self._prefix, self._entry_id = _entry_id_in(id_)
+        self._is_name = is_name
+        name = b"$4\r\nonce" if is_name else b"$2\r\nid"
+        self._field = b"\r\n%b\r\n$%d\r\n%b\r\n" % (name, len(id_), id_)
+        self._time_ms = None if is_name else time_of(id_.decode(_TEXT))
+        self._prefix, self._entry_id = (b"", None) if is_name else _entry_id_in(id_)
         self._jobs: list[Reply] = []
         self._results: dict[bytes, Reply] = {}
         self._work = 0
 
     def run(self) -> Steps:
         pass_, first, _ = self._place
-        if self._place == _Place():
+        if self._place == _Place() and not self._is_name:
             self._add_result(b"", CELERY_RESULT + self._id)
 
         def is_wanted(stream: Stream) -> bool:
@@ -186,7 +200,8 @@ class _Search:
             return None
         low, high = self._window()
         rank = max(rank, MAX_ID - high)
-        scan = ScanHistory(rank, SUCCEEDED, Filter(self._id, is_id=True), _ROWS)
+        kind = _ScanNames if self._is_name else ScanHistory
+        scan = kind(rank, SUCCEEDED, Filter(self._id, is_id=True), _ROWS)
         for record in self._loaded(partial(scan.advance, history, None, rank)):
             row = record_row(record)
             self._jobs.append(Map(((b"key", key), (b"group", name), (b"job", row))))
@@ -206,7 +221,8 @@ class _Search:
         return 0, MAX_ID
 
     def _look_up(self, stream: Stream) -> None:
-        self._add_result(stream.key, _result_key(stream.key, self._id))
+        if not self._is_name:
+            self._add_result(stream.key, _result_key(stream.key, self._id))
         self._add_cancelling(stream)
         if self._entry_id is None:
             return
@@ -223,9 +239,11 @@ class _Search:
             self._work += len(claimed) // _CLAIMS_PER_UNIT
             for id_ in claimed:
                 job = Job(id_, kept_entry(group, id_) or b"")
-                if job.entry and self._id in (_own_id(job), format_id(id_)):
+                is_entry = not self._is_name and self._id == format_id(id_)
+                if job.entry and (is_entry or self._is_sought(job)):
                     self._add_job(stream, job)
-                    return
+                    if not self._is_name or len(self._jobs) >= _ROWS:
+                        return
 
     def _read(self, stream: Stream, position: int) -> int | None:
         """Search some nodes; return the next position, or None at the stream's end."""
@@ -274,7 +292,11 @@ class _Search:
             Job(view.ids[at], view.entry(at), page.dues[at] if page else 0)
             for at in live
         )
-        return [j for j in jobs if self._field in j.entry and _own_id(j) == self._id]
+        return [j for j in jobs if self._field in j.entry and self._is_sought(j)]
+
+    def _is_sought(self, job: Job) -> bool:
+        known_as = value_of(job.entry, b"once") if self._is_name else _own_id(job)
+        return known_as == self._id
 
     def _add_job(self, stream: Stream, job: Job) -> None:
         """Add a row for each group, as each has its own state of an entry."""
@@ -343,8 +365,8 @@ def _result_key(stream_key: bytes, job_id: bytes) -> bytes:
 
 
 ROWS: tuple[Row, ...] = (
-    Row("XFIND id [cursor]",
+    Row("XFIND id [cursor [NAME]]",
         xfind, -2, "readonly @stream @consume", None,
         "stream", "0.4.0", "O(N) where N is the number of streams and of entries read",
-        "Searches all streams for a job's ID, and for its result."),
+        "Searches all streams for a job's ID or name, and for its result."),
 )  # fmt: skip

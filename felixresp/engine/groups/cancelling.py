@@ -23,7 +23,7 @@ from felixresp.engine.streams.nodes import decode_fields, encode_entry
 from felixresp.job_format import ID_FIELDS
 
 _LANE = b"lane"
-_SHOWN_FIELDS = b"task", *ID_FIELDS, b"args", b"kwargs", b"key"
+_SHOWN_FIELDS = b"task", *ID_FIELDS, b"args", b"kwargs", b"key", b"once"
 _VALUE_BYTES = 500
 
 

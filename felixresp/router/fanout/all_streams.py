@@ -31,13 +31,15 @@ def report(client: Caller, request: list[bytes]) -> Operation:
 def find(client: Caller, request: list[bytes]) -> Operation:
     """The cursor is ``SHARD:CURSOR,...``. A shard that it lacks starts anew, as after a
     split; one that is down keeps its cursor."""
-    name, id_, *cursor = request
+    start, cursor, options = request[:2], request[2:3], request[3:]
     parts = [] if cursor in ([], [b"0"]) else cursor[0].split(b",")
     given = dict(part.partition(b":")[::2] for part in parts)
-    if len(cursor) > 1 or not all(given.values()):  # The shard has the right error.
-        return (yield from ask_one(client, client.home, [name, id_, b"", *cursor[1:]]))
+    if not all(given.values()):  # The shard has the right error.
+        return (yield from ask_one(client, client.home, [*start, b"", *options]))
     cursors = {shard: given.get(b"%d" % shard, b"0") for shard in client.shards.ids}
-    calls = yield from ask_answering(client, lambda shard: [name, id_, cursors[shard]])
+    calls = yield from ask_answering(
+        client, lambda shard: [*start, cursors[shard], *options]
+    )
     if (refusal := first_error(client, calls)) is not None:
         return refusal
     for call in calls:

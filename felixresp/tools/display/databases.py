@@ -21,10 +21,13 @@ def describe(one: Database) -> str:
     return f"Database {one.database} has {queues}{_jobs([one])}"
 
 
-def database_lines(found: Sequence[Database], command: str, *names: bytes) -> list[str]:
-    """Return a line for each database, with the command that looks there."""
+def database_lines(
+    found: Sequence[Database], command: str, *names: bytes, text: bool = False
+) -> list[str]:
+    """Return a line for each database, with the command that looks there. ``text``
+    adds the flag of that name."""
     return [
-        f"{describe(one)}: {hint(command, *names, database=one.database)}"
+        f"{describe(one)}: {hint(command, *names, database=one.database, text=text)}"
         for one in found
     ]
 

@@ -32,9 +32,13 @@ def history_note(history: History | None) -> str:
     )
 
 
+def succeeded_at(job: Job, now: int) -> str:
+    return f"succeeded at {timestamp(job.since, now)} UTC"
+
+
 def record_summary(job: Job, now: int) -> str:
     attempts = counted(job.attempts, "attempt")
-    text = f"The job succeeded at {timestamp(job.since, now)} UTC, after {attempts}"
+    text = f"The job {succeeded_at(job, now)}, after {attempts}"
     if (redriven := job.field(b"redriven")).isdigit():
         times = "once" if int(redriven) == 1 else counted(int(redriven), "time")
         text += f" since its last redrive. It was a dead letter {times}, and its"

@@ -1,4 +1,4 @@
-"""Wording for the search for a job, all workers and all cron schedules."""
+"""Wording for all workers and all cron schedules."""
 
 from __future__ import annotations
 
@@ -8,15 +8,8 @@ from felixresp.job_format import queue_of
 from felixresp.text.escaping import printable, reason_line
 from felixresp.text.formatting import age, counted, due, number, timestamp
 from felixresp.tools.queries.reports.cron import CronRow
-from felixresp.tools.queries.reports.search import JobSearch, Result
 from felixresp.tools.queries.reports.workers import QUEUES_MAX, Roster
 
-NOT_FOUND = (
-    "The job may have finished without a result, or its result may have expired. Jobs"
-    " and results that your user may not read are not searched. A task queue keeps its"
-    ' latest succeeded jobs only with app.configure_queue("NAME", history=100_000).'
-)
-_STATUSES = {"SUCCESSFUL": "Succeeded", "SUCCESS": "Succeeded", "FAILURE": "Failed"}
 _QUEUES = 3
 
 
@@ -27,18 +20,6 @@ def queue_name(key: bytes) -> str:
 def shards_down(count: int) -> str:
     shards = counted(count, "shard is", "shards are")
     return f"{shards} down, and {'its' if count == 1 else 'their'} queues are left out."
-
-
-def search_summary(search: JobSearch) -> str:
-    counts = (len(search.jobs), "job"), (len(search.results), "result")
-    if found := " and ".join(counted(*one) for one in counts if one[0]):
-        return f"Found {found}"
-    return "Not found so far" if search.cursor else "Not found"
-
-
-def result_title(result: Result) -> str:
-    status = _STATUSES.get(result.status, result.status.capitalize() or "Result")
-    return f"{status} in {queue_name(result.key) if result.key else 'Celery'}"
 
 
 def roster_summary(roster: Roster) -> str:

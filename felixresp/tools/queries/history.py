@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from felixresp.client.errors import ReplyError
+from felixresp.client.job_state import by_result
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
 from felixresp.client.shards import ShardDown
@@ -20,6 +21,7 @@ from felixresp.tools.queries.jobs import SUCCEEDED, Job
 from felixresp.tools.queries.queues import ask_each, ask_each_if_possible
 from felixresp.tools.queries.queues.lookup import QueueGroup, find_group
 from felixresp.tools.queries.reports.search import JobSearch
+from felixresp.tools.queries.text_replies import as_text
 
 
 class History(NamedTuple):
@@ -54,6 +56,18 @@ def history_without(search: JobSearch) -> RoundTrips[History | None]:
             if queue := (yield from find_group(keys[0], None)):
                 return (yield from read_history(queue))
     return None
+
+
+def find_success(
+    keys: Sequence[bytes], group: bytes, id_: bytes
+) -> RoundTrips[Job | None]:
+    """Find the record of a job that is not in its queue. Raises AmbiguousID."""
+    with suppress(ReplyError):  # The user may not read results.
+        ended = yield from by_result(as_text(list(keys)), as_text(id_))
+        # With any other result, a record is that of an earlier job with this ID.
+        if ended.result and ended.state != SUCCEEDED:
+            return None
+    return (yield from find_record(keys, group, id_))
 
 
 def find_record(

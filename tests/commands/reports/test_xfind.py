@@ -14,10 +14,10 @@ def queues(driver):
         driver.script(f"XGROUP CREATE {key} g 0 MKSTREAM\nXCFGSET {key} DUE-FIELD due")
 
 
-def calls(driver, id_):
+def calls(driver, id_, option=""):
     cursor = "0"
     for _ in range(1000):
-        reply = as_dict(driver.show(f"XFIND {id_} {cursor}"))
+        reply = as_dict(driver.show(f"XFIND {id_} {cursor} {option}"))
         yield reply
         if (cursor := reply["cursor"]) == "0":
             return
@@ -61,6 +61,26 @@ def test_an_id_elsewhere_in_a_job_is_no_match(driver):
     driver.script("XADD a * id x1 args x\nXADD a * id y id x\nXADD a * f id x x")
 
     assert found(driver, "x") == []
+
+
+@pytest.mark.parametrize("name", ["order-17", "1-0", job_id_at(1_000_000_000_000)])
+def test_a_name_is_matched_only_with_the_option_and_then_no_id_is(driver, name):
+    driver.script(f"XADD a 1-0 id {name}\nSET {result_key('a', name)} done")
+    states = "succeeded", "cancelling", "waiting"
+    ids = {one: driver.show(f"XADD a * task t id {one} once {name}") for one in states}
+    ids["scheduled"] = driver.show(f"XADD a * once {name} due +9000")
+    driver.script(f"""
+        XADD a * once {name}0 args {name}
+        XPOLL a g w COUNT 3 CANCELLABLE
+        XJOB FINISH a g {{a}}:felixresp-history 10 {ids["succeeded"]} r s
+        XDEL a {ids["succeeded"]}
+        XJOB REVOKE a g {ids["cancelling"]}
+    """)
+
+    replies = list(calls(driver, name, "name"))
+    assert set(jobs_of(*replies)) == {("a", id_, one) for one, id_ in ids.items()}
+    assert not any(reply["results"] for reply in replies)
+    assert set(found(driver, name)) == {("a", "1-0", "running")}
 
 
 def test_a_cron_run_is_told_apart_by_its_prefix(driver):

@@ -58,6 +58,19 @@ def test_succeeded_jobs_are_found_on_all_shards(client, tool):
     assert states == dict.fromkeys(KEYS, "succeeded")
 
 
+@pytest.mark.slow
+def test_names_and_text_are_found_on_all_shards(client, tool):
+    for key in KEYS:
+        client.call("XADD", key, "*", "task", "t", "once", "cart-3")
+
+    for words in (["cart-3"], ["--text", "art-"]):
+        found = json.loads(tool("reports.find", *words, "--json")[1])
+        assert sorted(one["key"].encode() for one in found["jobs"]) == sorted(KEYS)
+        assert found["complete"]
+    with pytest.raises(ResponseError, match="syntax"):
+        client.call("XFIND", "cart-3", "0", "NAMES")
+
+
 def test_the_other_databases_are_those_of_all_shards(client):
     for db in range(1, 6):
         client.call("SELECT", db)
@@ -86,11 +99,14 @@ def test_a_shard_that_is_down_is_left_out_and_searched_later(client, node):
         try:
             until(down)
             pages = [reader.get(p) for p in ("/search?q=order-17", "/workers", "/cron")]
+            by_text = reader.get("/search?q=der-17")
         finally:
             os.kill(pid, signal.SIGCONT)
         until(lambda: not down())
         rest = reader.get(pages[0].links["Search on"])
+        more_text = reader.get(by_text.links["Search on"])
 
-    assert all("1 shard is down" in page.text for page in pages)
+    assert all("1 shard is down" in page.text for page in (*pages, by_text))
+    assert [KEYS[2].decode() in page.text for page in (by_text, more_text)] == [0, 1]
     assert all(f"{SHARDS - 1} " in page.heading for page in pages)
     assert (rest.heading, KEYS[2].decode() in rest.text) == ("Found 1 job", True)

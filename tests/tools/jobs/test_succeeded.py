@@ -115,7 +115,7 @@ def test_a_job_is_shown_by_either_id(server, redis, call, reader, user, stays):
     url = f"redis://{user}:pw@{HOST}:{server.port}"
     tab = reader.get(reader.get("/jobs?key=mail").links["Succeeded"])
     lists = [tab, reader.get("/search?q=own"), reader.get(f"/search?q={entry}")]
-    pages = [reader.get(page.links['send("<u>ann")']) for page in lists]
+    pages = [reader.get(page.links["send"]) for page in lists]
     pages.append(reader.get("/entry?key=mail&id=own"))
     texts = [call("jobs show mail", id_, url) for id_ in ("own", entry)]
 

@@ -15,7 +15,7 @@ def test_a_job_leads_to_its_page(reader, call, mail):
         assert page.heading == "Found 1 job"
         assert "<b>" + state not in page.html
         assert "Search on" not in page.links
-        assert id_ in reader.get(page.links[f'send("<b>{state}")']).text
+        assert id_ in reader.get(page.links["send"]).text
         found = json.loads(call(f"find {id_} --json"))
         assert [one["job"]["state"] for one in found["jobs"]] == [state]
         assert found["complete"]

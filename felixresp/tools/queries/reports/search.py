@@ -1,4 +1,4 @@
-"""Search all queues for a job's ID: the requests and replies of XFIND."""
+"""Search all queues for a job's ID or name: the requests and replies of XFIND."""
 
 from __future__ import annotations
 
@@ -67,10 +67,16 @@ def looks_like_job_id(word: bytes) -> bool:
 
 
 class JobSearch:
-    """Searches all queues for an ID. Run ``step()`` until ``is_done``."""
+    """Searches all queues for an ID or a name. Run ``step()`` until ``is_done``."""
 
     def __init__(
-        self, id_: bytes, count: int, cursor: str = "", key: bytes | None = None
+        self,
+        id_: bytes,
+        count: int,
+        cursor: str = "",
+        key: bytes | None = None,
+        *,
+        is_name: bool = False,
     ) -> None:
         """Begin a search, or continue one at its cursor.
 
@@ -78,6 +84,7 @@ class JobSearch:
         """
         self.now = self.shards_down = 0
         self._id = id_
+        self._options = ("NAME",) if is_name else ()
         self._count = count
         self._cursor = cursor or "0"
         self._key = key
@@ -105,7 +112,8 @@ class JobSearch:
         return is_full or self._pass == _END or not self.cursor
 
     def step(self) -> RoundTrips[None]:
-        (reply,) = as_bytes((yield from ask(("XFIND", self._id, self._cursor))))
+        request = "XFIND", self._id, self._cursor, *self._options
+        (reply,) = as_bytes((yield from ask(request)))
         found = read_map(_Reply, reply)
         self.now = found.now
         self.shards_down = found.shards_down
@@ -123,6 +131,8 @@ class JobSearch:
 
         A random ID belongs to one job. The first pass finds all of an entry ID.
         """
+        if self._options:  # Any number of jobs may have a name.
+            return False
         if _RANDOM_ID.fullmatch(self._id):
             is_final = any(result.status in _FINAL for result in self.results)
             # The first pass may still find the record that goes with the result.

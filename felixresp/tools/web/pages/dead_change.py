@@ -17,10 +17,12 @@ from felixresp.tools.queries.bulk.dead_letters import xdlq
 from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.queues.groups import describe_group
+from felixresp.tools.queries.queues.letter_lookup import letters_at
 from felixresp.tools.queries.queues.orphans import Orphans
 from felixresp.tools.web import bulk_change
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.dead_letters.change_form import ChangeForm
+from felixresp.tools.web.pages.job_change import success_note
 from felixresp.tools.web.question import Link, Question, group_row
 from felixresp.tools.web.refusals import read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
@@ -47,6 +49,8 @@ async def question(visit: Visit) -> Page | Redirect | Message:
     group = await server.run(describe_group(form.keys, form.queue.group))
     if form.do not in group.allowed:
         return read_only(visit, "@manage")
+    if too_late := await _success(visit, form):
+        return form.redirect(too_late)
     action = await form.select(server)
     selection, count = action.selection, action.selection.count
     if not (count or selection.orphans.count):
@@ -79,6 +83,17 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         command=_equivalent_command(form, selection),
         has_partitions=len(form.keys) > 1,
     ).page(now)
+
+
+async def _success(visit: Visit, form: ChangeForm) -> Flash | None:
+    """Say when the job succeeded, if the form names a single one."""
+    if len(form.ids) != 1:
+        return None
+    ((key, id_),) = form.ids
+    with suppress(ReplyError):  # This spares a search of the history.
+        if await visit.session.server.run(letters_at([key], form.queue.group, id_)):
+            return None
+    return await success_note(visit, [key], form.queue.group, id_)
 
 
 def _rows(
@@ -142,4 +157,5 @@ async def change(visit: Visit) -> Redirect | Message:
             return Redirect("ask", form.values(), Flash(_UNCHANGED, text))
         selection.count = min(visit.number("limit") or form.count, form.count)
     await bulk_change.perform(session.server, action, _TIMEOUT_S)
-    return form.redirect(bulk_change.result(action, session.user))
+    note = await _success(visit, form) if action.is_whole and not action.done else None
+    return form.redirect(note or bulk_change.result(action, session.user))

@@ -17,19 +17,22 @@ from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.finding import jobs_at
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import NotAllowed
-from felixresp.tools.web.pages.job_change import apply, job_rows
+from felixresp.tools.web.pages.job_change import apply, job_rows, success_note
 from felixresp.tools.web.question import Question
 from felixresp.tools.web.refusals import read_only
-from felixresp.tools.web.visit import Message, Page, Redirect, Visit
+from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 from felixresp.tools.web.way_back import given_back, way_back
 
 
-async def question(visit: Visit) -> Page | Message:
+async def question(visit: Visit) -> Page | Redirect | Message:
     job, _ = await _read_job(visit)
     group, now = visit.name("group"), await visit.now()
     reply = await visit.ask("XGROUP", "DESCRIBE", job.key, group)
     if "nack" not in read_map(Description, reply).allowed:
         return read_only(visit, "@consume")
+    has_left = job.state in ("", "finished")
+    if has_left and (note := await success_note(visit, [job.key], group, job.id)):
+        return _to_job(visit, job, note)
     key = queue_of(job.key)
     return Question(
         key=key,
@@ -61,6 +64,11 @@ async def change(visit: Visit) -> Redirect:
         where = f"group {repr(group)[1:]} of stream {repr(job.key)[1:]}"
         what = f"dead-lettered job {printable(job.id)}"
         log_line(f"user {user!r} {what} in {where}", "info")
+    return _to_job(visit, job, note)
+
+
+def _to_job(visit: Visit, job: Job, note: Flash) -> Redirect:
+    group = visit.name("group")
     query = {"key": job.key, "group": group, "id": job.id, "back": given_back(visit)}
     return Redirect("entry", query, note)
 

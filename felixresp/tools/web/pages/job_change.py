@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from felixresp.client.errors import ReplyError
 from felixresp.job_format import queue_of
 from felixresp.text.escaping import printable
+from felixresp.tools.display.history import record_summary
 from felixresp.tools.display.jobs import (
     CHANGES,
     KILL_DELAY,
@@ -17,6 +20,8 @@ from felixresp.tools.display.jobs import (
     progress,
 )
 from felixresp.tools.queries.changing import APPLIES, JobChange
+from felixresp.tools.queries.finding import AmbiguousID
+from felixresp.tools.queries.history import find_success
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.links import Value
@@ -91,11 +96,24 @@ async def apply(visit: Visit, change: JobChange) -> Flash:
         if not change.id:
             return NO_REPLY
         change.ending.lose(str(error))
-    if not change.id and change.change == "give-up":
+    if change.id:
+        return _outcome(change)
+    job = change.job
+    if note := await success_note(visit, [job.key], change.group, job.id):
+        return note
+    if change.change == "give-up":
         return Flash(_UNCHANGED, wording.refusal)
-    if not change.id:
-        return Flash(_UNCHANGED, f"The job is no longer {change.job.state}.")
-    return _outcome(change)
+    return Flash(_UNCHANGED, f"The job is no longer {job.state}.")
+
+
+async def success_note(
+    visit: Visit, keys: Sequence[bytes], group: bytes, id_: bytes
+) -> Flash | None:
+    """Say that a change came too late, if the history has the job."""
+    with suppress(AmbiguousID, Unreachable):
+        if record := await visit.session.server.run(find_success(keys, group, id_)):
+            return Flash(_UNCHANGED, record_summary(record, await visit.now()))
+    return None
 
 
 def _outcome(change: JobChange) -> Flash:
@@ -123,8 +141,11 @@ async def _changeable(visit: Visit, queue: QueueView) -> Job | Redirect | Messag
     text = "The job has come due, is finished or was cancelled."
     if job is not None:
         text = f"The job is {job.state}. {CHANGES[do].refusal}"
+    note = None
+    if job is None or job.state == "finished":
+        note = await success_note(visit, queue.keys, queue.group, visit.name("id"))
     back = _back(visit, queue)
-    return Redirect(back.route, back.query, Flash(_UNCHANGED, text))
+    return Redirect(back.route, back.query, note or Flash(_UNCHANGED, text))
 
 
 def _back(visit: Visit, queue: QueueView, state: str = "") -> Link:

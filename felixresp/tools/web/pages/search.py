@@ -1,36 +1,51 @@
-"""The search of all queues for a job's ID."""
+"""The search of all queues for a job's ID, its name, or a text."""
 
 from __future__ import annotations
 
 from felixresp.clock import seconds
 from felixresp.tools.display import reports
+from felixresp.tools.display import search as wording
 from felixresp.tools.queries.history import history_without
-from felixresp.tools.queries.reports.search import ID_BYTES, JobSearch
+from felixresp.tools.queries.reports.search import ID_BYTES
+from felixresp.tools.queries.reports.word_search import (
+    EVERYTHING,
+    NAMES_AND_TEXT,
+    WordSearch,
+)
 from felixresp.tools.web.visit import Message, Page, Visit
 
 ROWS = 50
 SEARCH_S = 2.0  # Then the page shows what it has, and offers to search on.
+_QUEUES = 10  # Listed with how far they were searched.
 
 
 async def search(visit: Visit) -> Page | Message:
     text, cursor = visit.text("q").strip(), visit.text("cursor")
     if not 0 < len(text.encode()) <= ID_BYTES:
-        hint = "Enter a job's own ID, its entry ID or its ticket in the bar above."
-        return Message(400 if text else 200, "Find a job by its ID", hint)
+        hint = (
+            "Enter a job's ID, its name, or a part of its arguments in the bar above,"
+            f" of {ID_BYTES:,} bytes at most."
+        )
+        return Message(400 if text else 200, "Find a job", hint)
     key = visit.name("key") if "key" in visit.values else None
-    found = JobSearch(text.encode(), ROWS, cursor, key)
-    until_s = seconds() + SEARCH_S
-    while not found.is_done:
-        await visit.session.server.run(found.step())
-        if seconds() >= until_s:
-            break
+    found = WordSearch(text.encode(), ROWS, cursor or EVERYTHING, key)
+    server, began_s, spent_s = visit.session.server, seconds(), 0.0
+    while not found.is_done and spent_s <= SEARCH_S:
+        await server.run(found.step(is_late=spent_s > SEARCH_S / 2))
+        spent_s = seconds() - began_s
+    queues = list(found.text.queues.values()) if found.text else []
+    queues.sort(key=lambda one: (one.is_whole, not one.matches, not one.has_history))
     context = {
         "reports": reports,
+        "wording": wording,
         "elsewhere": () if found.jobs or found.results else await visit.elsewhere(),
         "search": text,
         "key": key,
         "found": found,
-        "history": await visit.session.server.run(history_without(found)),
-        "is_first": not cursor,
+        "queues": queues,
+        "listed": queues[:_QUEUES],
+        "history": found.ids and await server.run(history_without(found.ids)),
+        "is_first": cursor in ("", NAMES_AND_TEXT),
+        "names_and_text": NAMES_AND_TEXT,
     }
-    return Page("reports/search.html", context, found.now)
+    return Page("search.html", context, found.now or await visit.now())

@@ -25,6 +25,8 @@ _BY_SEVERITY = {
 
 def job_sign(state: str) -> Sign:
     """Return a job's sign. The server counts a cancelling job as running."""
+    if state == "finished":  # Acknowledged, which need not mean that it has succeeded.
+        return Sign("hold", "tick")
     name = "running" if state == "cancelling" else state
     return Sign(name, name)
 

@@ -1,0 +1,200 @@
+"""Search all queues and their histories for a text, with XJOB SCAN."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.job_state import EVERYWHERE, lacks_option
+from felixresp.client.reply_maps import read_map
+from felixresp.client.round_trips import Command, RoundTrips
+from felixresp.job_format import GROUP, HISTORY_NAME, queue_of, side_key_bytes
+from felixresp.tools.queries.jobs import SUCCEEDED, Job
+from felixresp.tools.queries.overview import Stream, ask_overview
+from felixresp.tools.queries.queues import ask_each_if_possible, id_order
+from felixresp.tools.queries.reports.search import Found
+from felixresp.tools.queries.text_replies import as_bytes
+
+QUEUE_ROWS = 10
+_STATES = *EVERYWHERE, SUCCEEDED
+_STREAMS_MAX = 10_000  # The most that XOVERVIEW returns.
+# Limits of one pipeline, so that a caller can stop in time.
+_SCANS_MAX, _ENTRIES_MAX = 200, 20_000
+
+
+@dataclass(slots=True)
+class Reach:
+    """How far the search has got in one queue."""
+
+    name: bytes
+    group: bytes  # Its states and reasons are the ones that are read.
+    has_other_groups: bool
+    scans_left: int = 0
+    is_begun: bool = False
+    matches: int = 0
+    more_in: str = ""  # The state in which it had more than QUEUE_ROWS matches.
+    refused: set[str] = field(default_factory=set)  # The states that were refused.
+    has_history: bool | None = None  # None if the user may not run XRANGE.
+    history_ms: int = 0  # Since then every partition has its records.
+
+    @property
+    def is_whole(self) -> bool:
+        return not (self.scans_left or self.more_in or self.refused)
+
+
+class _Scan(NamedTuple):
+    """One state of one stream, from a cursor on."""
+
+    reach: Reach
+    key: bytes
+    group: bytes
+    state: str
+    entries: int  # The most that it reads.
+    cursor: str = "0"
+
+
+class TextSearch:
+    """Searches the queues in the order of their names. Run ``step()`` while there is a
+    ``cursor``, which is ``0`` or ``KEY-STATE-CURSOR`` with the key in hexadecimal."""
+
+    def __init__(self, text: bytes, cursor: str, key: bytes | None) -> None:
+        """Raises ValueError for a bad cursor. ``key`` keeps to one stream."""
+        self.now = self.shards_down = self.lists = self.streams_left_out = 0
+        self.refusal = ""  # The error if the queues cannot be listed.
+        self.queues: dict[bytes, Reach] = {}
+        self.cursor = cursor
+        self._text = text
+        self._key = key
+        self._start = _position(b"", _STATES[0])
+        self._start_cursor = "0"
+        if cursor not in ("", "0"):
+            digits, state, self._start_cursor = cursor.split("-")
+            self._start = _position(bytes.fromhex(digits), state)
+            int(self._start_cursor, 16)
+        self._jobs: dict[tuple[bytes, bytes], Found] = {}
+        self._scans: deque[_Scan] | None = None
+
+    @property
+    def jobs(self) -> list[Found]:
+        return list(self._jobs.values())
+
+    @property
+    def is_whole(self) -> bool:
+        is_cut = self.cursor or self.refusal or self.streams_left_out
+        return not is_cut and all(reach.is_whole for reach in self.queues.values())
+
+    def step(self, count: int) -> RoundTrips[None]:
+        """Send one pipeline, and take about ``count`` more jobs at most."""
+        if self._scans is None:
+            self._scans = deque((yield from self._plan()))
+        scans, wanted = self._scans, len(self._jobs) + count
+        batch = _batch(scans)
+        replies = yield [self._request(scan) for scan in batch]
+        for scan, reply in zip(batch, replies, strict=True):
+            cursor = "0" if scan.reach.more_in else self._take(scan, reply)
+            if cursor != "0":
+                # The later replies are dropped: a job may move on to their states.
+                scans[0] = scan._replace(cursor=cursor)
+                break
+            scans.popleft().reach.scans_left -= 1
+            if len(self._jobs) >= wanted and not scan.reach.scans_left:
+                break
+        while scans and scans[0].reach.more_in:
+            scans.popleft().reach.scans_left -= 1
+        yield from _read_histories(batch)
+        self.cursor = ""
+        if scans:
+            self.cursor = f"{scans[0].key.hex()}-{scans[0].state}-{scans[0].cursor}"
+
+    def _plan(self) -> RoundTrips[list[_Scan]]:
+        """List the queues, and return the scans from the cursor on."""
+        try:
+            overview = yield from ask_overview("SORT", "key", "COUNT", _STREAMS_MAX)
+        except ReplyError as error:
+            self.refusal = str(error)
+            return []
+        self.now, self.shards_down = overview.now, len(overview.missing_shards)
+        if self._key is None:
+            self.lists = overview.lists.count
+        self.streams_left_out = max(overview.streams - _STREAMS_MAX, 0)
+        streams = [one for one in overview.rows if self._key in (None, one.key)]
+        streams.sort(key=lambda one: (queue_of(one.key), one.key))
+        return [scan for stream in streams for scan in self._scans_of(stream)]
+
+    def _scans_of(self, stream: Stream) -> Iterator[_Scan]:
+        names = [group.name for group in stream.groups]
+        group = GROUP.encode() if GROUP.encode() in names else min(names, default=b"")
+        name = queue_of(stream.key)
+        # A scheduled job may come due, and a record is of a job that was once added.
+        sizes = stream.scheduled, stream.length + stream.scheduled, stream.in_work
+        for state, size in zip(_STATES, (*sizes, stream.added + 1), strict=True):
+            position = _position(stream.key, state)
+            if not size or position < self._start:
+                continue
+            reach = self.queues.setdefault(name, Reach(name, group, len(names) > 1))
+            reach.scans_left += 1
+            cursor = self._start_cursor if position == self._start else "0"
+            yield _Scan(reach, stream.key, group, state, size, cursor)
+
+    def _request(self, scan: _Scan) -> Command:
+        where = scan.key, scan.group, scan.state, scan.cursor
+        options = "TEXT", self._text, "REASONS", "COUNT", QUEUE_ROWS + 1
+        return "XJOB", "SCAN", *where, *options
+
+    def _take(self, scan: _Scan, reply: Any) -> str:
+        """Add a reply's jobs to its queue. Return the scan's next cursor."""
+        reach = scan.reach
+        reach.is_begun = True
+        if isinstance(reply, ReplyError):
+            # An older server has no jobs in the states that it does not know.
+            if not (lacks_option(reply) and scan.state in ("cancelling", SUCCEEDED)):
+                reach.refused.add(scan.state)
+            return "0"
+        cursor: str = reply[0]
+        for row in as_bytes(reply[1]):
+            job = read_map(Job, row)
+            if (
+                scan.key,
+                job.id,
+            ) not in self._jobs:  # A record replaces a finished entry.
+                if reach.matches == QUEUE_ROWS:
+                    reach.more_in = scan.state
+                    return "0"
+                reach.matches += 1
+            self._jobs[scan.key, job.id] = Found(scan.key, scan.group or None, job)
+        return cursor
+
+
+def _position(key: bytes, state: str) -> tuple[bytes, bytes, int]:
+    return queue_of(key), key, _STATES.index(state)
+
+
+def _batch(scans: deque[_Scan]) -> list[_Scan]:
+    """Return the next scan, with those after it while all are short."""
+    batch, entries = list[_Scan](), 0
+    for scan in scans:
+        entries += scan.entries
+        if batch and (entries > _ENTRIES_MAX or len(batch) == _SCANS_MAX):
+            break
+        batch.append(scan)
+    return batch
+
+
+def _read_histories(scans: Sequence[_Scan]) -> RoundTrips[None]:
+    """Find out how far back the histories go that these scans have searched."""
+    reaches = {
+        side_key_bytes(scan.key, HISTORY_NAME): scan.reach
+        for scan in scans
+        if scan.state == SUCCEEDED
+    }
+    firsts = yield from ask_each_if_possible(
+        list(reaches), lambda key: ("XRANGE", key, "-", "+", "COUNT", 1)
+    )
+    for key, rows in firsts.items():
+        reach = reaches[key]
+        reach.has_history = bool(rows or reach.has_history)
+        if rows:
+            reach.history_ms = max(reach.history_ms, id_order(rows[0][0])[0])
