@@ -101,7 +101,7 @@ def test_every_state_has_jobs_and_no_other_server_is_touched(
             ("shipping", "running", "shop.book_parcel"),
             ("mail", "scheduled", "shop.ask_for_review"),
             ("orders", "succeeded", "shop.fulfil"),
-            ("payments", "succeeded", "order-2052"),  # Placed after the start.
+            ("payments", "succeeded", "order-2051"),  # Placed after the start.
         ):
             listing = (
                 "jobs",
