@@ -38,6 +38,7 @@ _OUTCOMES: Mapping[str, str] = {
     "lapse": "Claim expired",
     "disconnect": "Worker disconnected",
     "silent": "Given back",
+    "suspend": "Suspended",
     "fail": "Failed",
     "fatal": "Failed permanently",
     "takeover": "Replaced by another claim",
@@ -129,7 +130,9 @@ def _dead_letter_text(story: EntryStory, letter: Letter | None, now: int) -> str
     if letter and letter.cause == "consumer":
         worker = printable(letter.last_consumer)
         text = f"{worker} failed the job permanently{when}{reason}."
-        if not worker or any(one.ended != "fatal" for one in story.history[-1:]):
+        # The death of a suspended job is in its history too, but without a worker.
+        last = story.history[-1:]
+        if not worker or any(one.ended != "fatal" or not one.consumer for one in last):
             text = f"It was made a dead letter by hand{when}{reason}."
     else:
         text = f"Attempt {story.attempts}, the last one, ended{when}{reason}."

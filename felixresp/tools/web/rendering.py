@@ -29,7 +29,7 @@ from felixresp.tools.queries.steps import GROUP
 from felixresp.tools.queries.text_replies import as_bytes
 from felixresp.tools.web.links import in_url, link, name_in_url
 from felixresp.tools.web.way_back import back_value
-from felixresp.tools.web.widgets import job_rows, signs
+from felixresp.tools.web.widgets import job_rows, signs, timeline
 from felixresp.tools.web.widgets.charts import chart, shares
 from felixresp.tools.web.widgets.field_values import read_value
 from felixresp.tools.web.widgets.task_charts import outcomes, run_times
@@ -54,6 +54,7 @@ class Rendering:
             "clock": _clock,
             "content": jobs.content,
             "due": formatting.due,
+            "duration": timeline.duration,
             "id_time": explanations.entry_time,
             "up_to": explanations.up_to,
             "in_url": in_url,
@@ -77,7 +78,6 @@ class Rendering:
             "hint": hint,
             "redis_hint": redis_hint,
             "link": lambda route, /, **values: link(root, route, values),
-            "attempt_end": explanations.attempt_end,
             "badge": diagnosis.badge,
             "badge_sign": signs.badge_sign,
             "job_sign": signs.job_sign,
@@ -109,7 +109,6 @@ class Rendering:
             "child_of": steps.child_of,
             "join_summary": steps.join_summary,
             "wait_end": steps.wait_end,
-            "step_kind": steps.step_kind,
             "task_group": GROUP,
             "task_call": task_call,
             "server": server,

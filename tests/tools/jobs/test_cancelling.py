@@ -37,9 +37,9 @@ def test_the_pages_name_the_state_and_offer_a_kill(reader):
     page = reader.get(link)
     assert page.heading == "Cancelling"
     assert "export(2030)" in page.text
-    assert [text for text in page.links if "this job" in text] == ["Kill this job…"]
+    assert [text for text in page.links if "this job" in text] == ["Kill…"]
 
-    reader.send(reader.get(page.links["Kill this job…"]).forms["job"])
+    reader.send(reader.get(page.links["Kill…"]).forms["job"])
 
     assert "a kill was requested" in reader.get(link).text
 

@@ -61,10 +61,10 @@ OPERATIONS = [
 ]
 BUTTONS = {
     "run": "Run now…",
-    "cancel": "Cancel this job…",
-    "dead-letter": "Dead-letter this job…",
+    "cancel": "Cancel…",
+    "dead-letter": "Dead-letter…",
     "redrive": "Retry this job…",
-    "discard": "Discard this job…",
+    "discard": "Discard…",
 }
 
 

@@ -28,7 +28,7 @@ def test_each_state_has_its_list(reader, mail):
         entry = reader.get(page.links[f'send("<b>{state}")'])
         assert id_ in entry.text
         assert entry.links.get("Run now…") == page.links.get("Run now…")
-        assert entry.links.get("Cancel this job…") == page.links.get("Cancel…")
+        assert entry.links.get("Cancel…") == page.links.get("Cancel…")
         assert ("OSError: down" in page.text) == (state == "retrying")
         assert ("Run now…" in page.links) == (state in ("retrying", "scheduled"))
         assert "Cancel…" in page.links
@@ -133,7 +133,7 @@ def test_dead_lettering_needs_only_a_workers_permission(reader, redis, mail, mor
     reader.sign_in("cid", "pw")
     page = reader.get(f"/entry?key=mail&group=workers&id={mail['retrying']}")
 
-    text = reader.send(reader.get(page.links["Dead-letter this job…"]).forms["do"]).text
+    text = reader.send(reader.get(page.links["Dead-letter…"]).forms["do"]).text
 
     assert "The job was dead-lettered." in text
     assert ("Its result could not be stored" in text) == (not more)
@@ -142,7 +142,7 @@ def test_dead_lettering_needs_only_a_workers_permission(reader, redis, mail, mor
 
 def test_a_scheduled_job_can_be_dead_lettered(reader, redis):
     page = reader.get("/entry?key=mail&id=own-scheduled")
-    reader.send(reader.get(page.links["Dead-letter this job…"]).forms["job"])
+    reader.send(reader.get(page.links["Dead-letter…"]).forms["job"])
     assert "given up by default" in redis.get("{mail}:result:own-scheduled")
 
 

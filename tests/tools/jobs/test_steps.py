@@ -10,6 +10,7 @@ from felixresp.tools.queries import steps
 from felixresp.tools.queries.bulk import scan_page
 from tests.docs.support.rules import printed
 from tests.tools.jobs.joins import JOB_ID, KEY, OUTCOMES, STEP, WAITS, suspended_parent
+from tests.tools.web.job_page import state_on
 
 
 @pytest.fixture
@@ -95,7 +96,7 @@ def test_a_step_that_raised_is_shown_with_its_error(call, reader, redis, family)
     text, page = call(f"jobs show albums {JOB_ID}"), page_of(reader, family[0])
     assert re.search("list +function .* failed\n", text)
     assert "“list” failed: Declined: <b>no funds" in text
-    assert re.search("Declined: <b>no funds.* Failed", page.text)
+    assert re.search("list function, failed Declined: <b>no funds", page.text)
     assert "\x1b" not in text + page.text
     shown = json.loads(call(f"jobs show albums {JOB_ID} --json"))["steps"]["latest"]
     assert [step["error"] for step in shown] == [error, None]
@@ -110,16 +111,16 @@ def test_a_dead_child_is_redriven_from_its_dead_parent(reader, redis):
     sign_in_as(reader, redis, "ops")
 
     parent = page_of(reader, id_)
-    shown = re.findall(r"resize\((\d+)\)", parent.text)
+    shown = re.findall(r"resize (\d+) Child", parent.text)
     assert (shown[:2], len(shown)) == (["249", "100"], steps.CHILDREN_MAX)
     assert "100 of 250 have succeeded. Redrive" in parent.text
     assert not re.search("<i>resize|<b>half", parent.html)
     others = reader.get(parent.links["Search photos for more"])
     assert "Next page" in others.links
-    child = reader.get(parent.links["resize(249)"])
+    child = reader.get(parent.links["resize"])
     assert reader.get(child.links["Show its parent"]).links == parent.links
     reader.send(reader.get(child.links["Retry this job…"]).forms["do"])
-    assert page_of(reader, children[-1], "photos").heading == "Waiting"
+    assert state_on(page_of(reader, children[-1], "photos")) == "Waiting"
 
 
 @pytest.mark.parametrize("tool", ["command line", "dashboard"])
@@ -127,7 +128,7 @@ def test_cancelling_takes_the_steps_and_the_children(call, reader, redis, family
     id_, _ = family
     if tool == "dashboard":
         sign_in_as(reader, redis, "ops")
-        question = reader.get(page_of(reader, id_).links["Cancel this job…"])
+        question = reader.get(page_of(reader, id_).links["Cancel…"])
         text = reader.send(question.forms["job"]).text
     else:
         text = call(f"jobs cancel albums {JOB_ID} --yes")
@@ -151,7 +152,7 @@ def test_missing_permissions_are_named_only_where_steps_exist(reader, redis, fam
     assert "steps cannot be read" in parent.text
     assert "steps cannot be read" not in child.text
     for page, is_warned in ((child, False), (parent, True)):
-        question = reader.get(page.links["Cancel this job…"])
+        question = reader.get(page.links["Cancel…"])
         text = reader.send(question.forms["job"]).text
         assert ("children may still run" in text) == is_warned
 

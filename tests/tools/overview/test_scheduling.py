@@ -7,6 +7,8 @@ import re
 
 import pytest
 
+from tests.tools.web.job_page import state_on
+
 DUE_MS, DUE = 4_102_444_800_000, "2100-01-01 00:00:00"
 CREATE = "XGROUP CREATE s g 0 MKSTREAM"
 MARKUP = "<i>\x1b"
@@ -92,7 +94,7 @@ def test_an_entry_names_the_one_that_it_waits_behind(tools):
     page = tools.page("/entry?key=s&group=g&id=2-0")
     for text in (tools.call("explain s g 2-0"), page.text):
         assert f"waits behind 1-0, of the same key “{SHOWN}”." in text
-    assert tools.page(page.links["Show that job"]).heading == "Running"
+    assert state_on(tools.page(page.links["Show that job"])) == "Running"
     assert json.loads(tools.call("explain s g 2-0 --json"))["story"]["behind"] == "1-0"
     for text in everywhere(tools):
         assert "waiting jobs is at its limit. Each key gets 1 per 1 h." in text

@@ -6,6 +6,7 @@ import pytest
 from redis import Redis
 
 from felixresp.tools.web import responses
+from tests.tools.web.job_page import state_on
 from tests.tools.web.jobs import bury
 from tests.tools.web.reader import Reader
 
@@ -94,7 +95,7 @@ def test_an_entry_has_its_history(reader: Reader, ids: list[str]) -> None:
 
     assert "Running" in found.text
     assert "Failed: “no disk”" in found.text
-    question = reader.get(found.links["Dead-letter this job…"])
+    question = reader.get(found.links["Dead-letter…"])
     done = reader.send(question.forms["do"])
     assert "Dead" in done.text
     assert "given up by default" in done.text
@@ -110,7 +111,7 @@ def test_an_entry_tells_its_state(
 ) -> None:
     found = reader.get(f"/entry?key=resize&group=thumbs&id={ids[number]}")
 
-    assert found.heading == word
+    assert state_on(found) == word
 
 
 def test_an_entry_that_is_gone_can_only_be_discarded(
@@ -122,7 +123,7 @@ def test_an_entry_that_is_gone_can_only_be_discarded(
     found = reader.get(f"/entry?key=invoice&group=pdf&id={id_.decode()}")
 
     assert "The entry is no longer in the stream" in found.text
-    assert "Discard this job" in found.text
+    assert "Discard…" in found.links
     assert "Retry this job" not in found.text
 
 

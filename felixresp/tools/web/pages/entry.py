@@ -1,46 +1,42 @@
-"""The page of one job: state, steps, delivery attempts and fields."""
+"""The page of one job: its state and why, its timeline, and its fields."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named, read_map
+from felixresp.client.round_trips import RoundTrips
 from felixresp.client.shards import ShardDown
 from felixresp.commands.glob import exactly
 from felixresp.job_format import queue_of
 from felixresp.text.escaping import whole_characters
-from felixresp.tools.display.explanations import entry_state, long_reasons
 from felixresp.tools.display.history import history_note, record_fields, record_summary
 from felixresp.tools.display.steps import unreadable
-from felixresp.tools.display.task_calls import task_call
-from felixresp.tools.queries.details import Attempt, Description, EntryStory, Letter
+from felixresp.tools.queries.details import Description, EntryStory, Letter
 from felixresp.tools.queries.finding import AmbiguousID
 from felixresp.tools.queries.history import find_record, read_history
-from felixresp.tools.queries.jobs import SUCCEEDED
+from felixresp.tools.queries.jobs import Fields, Job, task_job_id
 from felixresp.tools.queries.overview import read_overview
 from felixresp.tools.queries.queues.lookup import QueueGroup
-from felixresp.tools.queries.steps import read_steps
+from felixresp.tools.queries.steps import GROUP, Child, read_steps
+from felixresp.tools.queries.text_replies import as_bytes
 from felixresp.tools.web.pages.jobs import ambiguous, named_job, view_queue
 from felixresp.tools.web.visit import Message, Page, Redirect, Visit
 from felixresp.tools.web.way_back import given_back, way_back
 from felixresp.tools.web.widgets.field_values import Value, read_value
+from felixresp.tools.web.widgets.job_answer import job_answer, whole_errors
+from felixresp.tools.web.widgets.job_rows import call_of
+from felixresp.tools.web.widgets.timeline import job_timeline, record_timeline, state_of
 
 _FIELDS_MAX, _NAME_BYTES = 200, 1024
 _TEXT_MAX = 2**20  # Characters after which further fields are omitted.
 _PENDING = ("claimed", "reserved", "delayed", "suspended", "owed")
-_BAR_MIN = 0.5  # Minimum width of a bar, in percent.
-
-
-@dataclass(frozen=True, slots=True)
-class Row:
-    number: int
-    attempt: Attempt
-    waited: int  # Milliseconds until the next attempt.
-    left: float  # Position and width of the timeline bar, in percent.
-    width: float
+_CHILDREN_DRAWN = 10  # Each costs an XEXPLAIN.
+# A record's fields that have their own place on the page.
+_PLACED = (b"task", b"id", b"once", b"result")
 
 
 async def entry(visit: Visit) -> Page | Redirect | Message:
@@ -62,30 +58,29 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
             history = await visit.session.server.run(read_history(found))
     group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
     letter = await _letter(visit, target, id_) if story.state == "dead" else None
-    attempts_max = int(group.settings.get("max-attempts", 0))
     has_tickets = not story.present and await _has_tickets(visit, target[0])
-    label, why = entry_state(
-        story, letter, attempts_max, now, group.blocked_by, has_tickets=has_tickets
-    )
-    queue = queue_of(target[0])
+    fields, fields_error = await _fields(visit, *target, story)
+    run = visit.session.server.run
+    steps = await run(read_steps(target[0], story.id, fields))
+    children = await run(_stories(steps.join.children)) if steps.join else {}
+    answer = job_answer(story, letter, group, steps, now, has_tickets=has_tickets)
+    timeline = job_timeline(story, letter, steps, children, now)
     context = {
-        "key": target[0],
-        "queue": queue,
-        "back": given_back(visit),
-        "origin": way_back(visit, "dead", {"key": queue, "group": target[1]}),
-        "name": target[1],
-        "id": id_,
+        **_frame(visit, Job(story.id, state_of(story), fields=fields), *target),
+        **_values(fields),
         "story": story,
-        "label": label,
-        "why": why,
+        "letter": letter,
+        "label": answer.label,
+        "answer": answer,
         "history": history,
         "buttons": _buttons(
             story, [*group.allowed, *group.allowed_on_jobs, *group.allowed_on_many_jobs]
         ),
-        "attempts_max": attempts_max,
-        "rows": _rows(story),
-        "reasons": long_reasons(story),
-        **await _fields(visit, *target, story),
+        "timeline": timeline,
+        "errors": whole_errors(timeline.rows, story, answer.error),
+        "fields_error": fields_error,
+        "steps": steps,
+        "steps_error": unreadable(steps, story),
     }
     return Page("jobs/entry.html", context, now)
 
@@ -117,20 +112,48 @@ async def _record(
         return ambiguous(error)
     if job is None:
         return None
-    tab: dict[str, bytes | str] = {
-        "key": queue_of(job.key),
-        "group": queue.group,
-        "state": SUCCEEDED,
-    }
+    names = _step_names(job)
+    placed = (*_PLACED, b"steps") if names else _PLACED
+    fields = [one for one in record_fields(job, queue.now) if one[0] not in placed]
     context = {
-        "job": job,
-        "queue": queue_of(job.key),
-        "name": queue.group,
-        "origin": way_back(visit, "jobs", tab),
+        **_frame(visit, job, job.key, queue.group),
+        **_values(fields),
+        "label": "Succeeded",
         "summary": record_summary(job, queue.now),
-        "fields": record_fields(job, queue.now),
+        "result": job.field(b"result"),
+        "timeline": record_timeline(job, queue.now),
+        "step_names": names,
     }
     return Page("jobs/record.html", context, queue.now)
+
+
+def _step_names(record: Job) -> Sequence[bytes]:
+    """Return none if the list was cut short."""
+    with suppress(ValueError, RecursionError):
+        if isinstance(names := json.loads(record.field(b"steps")), list):
+            return [str(name).encode(errors="replace") for name in names]
+    return ()
+
+
+def _frame(visit: Visit, job: Job, key: bytes, group: bytes) -> dict[str, object]:
+    """Return what the title and the breadcrumbs show."""
+    queue = queue_of(key)
+    tab: dict[str, bytes | str] = {"key": queue, "group": group}
+    if job.state != "dead":
+        tab["state"] = job.state
+    has_tab = job.state not in ("finished", "absent")
+    origin = way_back(visit, "dead" if job.state == "dead" else "jobs", tab)
+    return {
+        "key": key,
+        "queue": queue,
+        "name": group,
+        "id": job.id,
+        "state": job.state,
+        "own_id": as_bytes(task_job_id(job.id, job.fields)),
+        "call": call_of(job.id, job.fields),
+        "back": given_back(visit),
+        "origin": origin if has_tab or given_back(visit) else None,
+    }
 
 
 async def _has_tickets(visit: Visit, key: bytes) -> bool:
@@ -150,11 +173,10 @@ async def _letter(
 
 async def _fields(
     visit: Visit, key: bytes, group: bytes, story: EntryStory
-) -> dict[str, object]:
-    """Fetch the fields and the steps. A user may view a group without permission to
+) -> tuple[Fields, str]:
+    """Return the fields, or an error: a user may view a group without permission to
     read its stream."""
     flat: Sequence[bytes]
-    fields_error = ""
     try:
         if story.state == "scheduled":
             found = await visit.ask("XSCHEDULE", "LIST", key, story.id, story.id)
@@ -166,9 +188,12 @@ async def _fields(
             found = await visit.ask("XRANGE", key, story.id, story.id)
             flat = found[0][1] if found else ()
     except ReplyError as error:
-        flat, fields_error = (), str(error)
-    fields = list(zip(flat[::2], flat[1::2], strict=True))
-    steps = await visit.session.server.run(read_steps(key, story.id, fields))
+        return (), str(error)
+    return list(zip(flat[::2], flat[1::2], strict=True)), ""
+
+
+def _values(fields: Fields) -> dict[str, object]:
+    """Prepare as many fields as a page shows."""
     pairs: list[tuple[bytes, Value]] = []
     budget = _TEXT_MAX
     for name, value in fields:
@@ -176,13 +201,17 @@ async def _fields(
             break
         pairs.append((whole_characters(name[:_NAME_BYTES]), read_value(value)))
         budget -= len(pairs[-1][1].text)
+    return {"fields": pairs, "left_out": len(fields) - len(pairs)}
+
+
+def _stories(children: Sequence[Child]) -> RoundTrips[Mapping[int, EntryStory]]:
+    """Explain the first children, as far as the user may. The keys are positions."""
+    drawn = [child for child in children if child.job.fields][:_CHILDREN_DRAWN]
+    replies = yield [("XEXPLAIN", one.stream, GROUP, one.job.id) for one in drawn]
     return {
-        "fields": pairs,
-        "call": task_call(fields),
-        "left_out": len(flat) // 2 - len(pairs),
-        "fields_error": fields_error,
-        "steps": steps,
-        "steps_error": unreadable(steps, story),
+        child.position: read_map(EntryStory, as_bytes(reply))
+        for child, reply in zip(drawn, replies, strict=True)
+        if not isinstance(reply, ReplyError)
     }
 
 
@@ -200,21 +229,3 @@ def _buttons(story: EntryStory, allowed: Sequence[str]) -> Sequence[str]:
     }
     give_up = ["give-up"] if state in _PENDING and "nack" in allowed else []
     return [do for do in allowed if applies.get(do)] + give_up
-
-
-def _rows(story: EntryStory) -> Sequence[Row]:
-    """Lay out the attempts. The server keeps only the last ones of a long history."""
-    history = story.attempted
-    if not history:
-        return []
-    began = history[0].began
-    span = max(history[-1].began + history[-1].lasted - began, 1)
-    first = max(story.attempts - len(history), 0) + 1
-    rows = []
-    for i, one in enumerate(history):
-        next_ = history[i + 1].began if i + 1 < len(history) else 0
-        width = max(100 * one.lasted / span, _BAR_MIN)
-        left = min(100 * (one.began - began) / span, 100 - width)
-        waited = max(next_ - one.began - one.lasted, 0) if next_ else 0
-        rows.append(Row(first + i, one, waited, max(left, 0), width))
-    return rows

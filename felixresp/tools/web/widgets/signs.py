@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from felixresp.text.labels import LABELS
 from felixresp.tools.display.diagnosis import Badge, NextStep, Severity
+from felixresp.tools.queries.jobs import STATES, SUCCEEDED
 
 
 class Sign(NamedTuple):
@@ -14,6 +15,7 @@ class Sign(NamedTuple):
     is_calm: bool = False  # The label beside it is grey.
 
 
+_JOB_STATES = (*STATES, "dead", SUCCEEDED)
 _BY_SEVERITY = {
     Severity.BAD: Sign("alarm", "alarm"),
     Severity.WARN: Sign("warn", "alarm"),
@@ -28,7 +30,7 @@ def job_sign(state: str) -> Sign:
     if state == "finished":  # Acknowledged, which need not mean that it has succeeded.
         return Sign("hold", "tick")
     name = "running" if state == "cancelling" else state
-    return Sign(name, name)
+    return Sign(name, name) if name in _JOB_STATES else Sign("hold", "none")
 
 
 def badge_sign(badge: Badge) -> Sign:
