@@ -35,9 +35,9 @@ def test_the_pages_name_the_state_and_offer_a_kill(reader):
     assert "Kill…" in reader.get("/jobs?key=exports&q=2030").links
     link = reader.get("/jobs?key=exports&state=running").links["export(2030)"]
     page = reader.get(link)
-    assert page.heading == "Cancelling"
-    assert "export(2030)" in page.text
-    assert [text for text in page.links if "this job" in text] == ["Kill…"]
+    assert state_on(page) == "Cancelling"
+    assert (page.heading, "2030" in page.text) == ("export", True)
+    assert [text for text in page.links if text.endswith("…")] == ["Kill…"]
 
     reader.send(reader.get(page.links["Kill…"]).forms["job"])
 

@@ -36,7 +36,7 @@ def test_scheduled_jobs_are_counted_and_listed(tools, ticket):
         assert text.count(f"job={SHOWN} due={DUE_MS}") == 10
         assert "Due field due Unique field u" in text
     assert "i" not in page.tags
-    assert tools.page(page.links[ticket]).heading == "Scheduled"
+    assert state_on(tools.page(page.links[ticket])) == "Scheduled"
     for line in ("explain s --json", "explain s g --json"):
         first = json.loads(tools.call(line))["timetable"]["scheduled"][0]
         assert (first["id"], first["due"]) == (ticket, DUE_MS)
