@@ -33,6 +33,7 @@ from felixresp.tools.display.search import (
     result_title,
     search_summary,
     some_queues,
+    without_history,
 )
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.history import history_without
@@ -134,6 +135,7 @@ def _text_notes(word: bytes, text: TextSearch) -> Iterator[str]:
         yield f"More also match in {some_queues(others)}."
     if left := [one for one in queues if one.scans_left]:
         yield f"The search stopped before the end of {some_queues(left)}."
+    yield from without_history(queues)
     if kept := [one for one in queues if one.has_history]:
         last = max(kept, key=lambda one: one.history_ms)
         since = timestamp(last.history_ms, text.now)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from felixresp.job_format import RECORD_VALUE_BYTES
 from felixresp.text.escaping import printable, truncate
@@ -42,7 +42,7 @@ def result_title(result: Result) -> str:
 def reach_note(reach: Reach, now: int) -> str:
     """Say in a few words how much of a queue was searched."""
     if reach.more_in:
-        return "more match"
+        return "more matches"
     if reach.refused:
         return "history refused" if reach.refused == {SUCCEEDED} else "refused"
     if reach.scans_left:
@@ -56,6 +56,11 @@ def some_queues(queues: Sequence[Reach]) -> str:
     names = (truncate(printable(one.name), _NAME_COLUMNS) for one in queues[:_QUEUES])
     more = len(queues[_QUEUES:])
     return ", ".join(names) + (f" and {number(more)} more" if more else "")
+
+
+def without_history(queues: Iterable[Reach]) -> Iterator[str]:
+    if bare := [one for one in queues if one.is_whole and one.has_history is False]:
+        yield f"There is no history of succeeded jobs to search in {some_queues(bare)}."
 
 
 def gaps(search: WordSearch) -> Iterator[str]:
@@ -76,10 +81,8 @@ def _text_gaps(text: TextSearch) -> Iterator[str]:
         yield f"The server refused to search the text of {some_queues(refused)}."
     if refused := [one for one in queues if one.refused == {SUCCEEDED}]:
         yield f"The server refused to search the history of {some_queues(refused)}."
-    if bare := [one for one in queues if one.is_whole and one.has_history is False]:
-        yield f"There is no history of succeeded jobs to search in {some_queues(bare)}."
     if shared := [one for one in queues if one.has_other_groups]:
-        yield f"The states and errors are those of one group in {some_queues(shared)}."
+        yield f"States and errors are those of only one group in {some_queues(shared)}."
     if text.streams_left_out:
         streams = counted(text.streams_left_out, "stream")
         yield f"Text was not searched in the last {streams}: there are too many."

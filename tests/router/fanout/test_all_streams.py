@@ -64,7 +64,7 @@ def test_names_and_text_are_found_on_all_shards(client, tool):
         client.call("XADD", key, "*", "task", "t", "once", "cart-3")
 
     for words in (["cart-3"], ["--text", "art-"]):
-        found = json.loads(tool("reports.find", *words, "--json")[1])
+        found = json.loads(tool("reports.find", *words, "--json")[1].splitlines()[0])
         assert sorted(one["key"].encode() for one in found["jobs"]) == sorted(KEYS)
         assert found["complete"]
     with pytest.raises(ResponseError, match="syntax"):

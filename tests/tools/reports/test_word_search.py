@@ -117,7 +117,7 @@ def test_a_crowded_queue_leads_to_its_own_search(redis, reader, find):
 
     assert tasks == tasks_on(page) == ["send"] * text_search.QUEUE_ROWS + ["ships"]
     assert (is_complete, page.heading.endswith("so far")) == (False, True)
-    more = reader.get(page.links["more match"])
+    more = reader.get(page.links["more matches"])
     assert '"<mark>ann</mark>", 0' in more.html.replace("&#34;", '"')
     assert "jobs list mail --text ann --state succeeded" in notes
 
@@ -203,3 +203,18 @@ def test_an_older_server_finds_a_name_only_as_text(find, tmp_path_factory):
         page = reader.get("/search?q=order-17")
         assert tasks_on(page) == ["ships"]
         assert "older than 0.8.0" in page.text
+
+
+def test_queues_that_do_not_fit_are_counted(redis, reader, find, monkeypatch):
+    create(redis, *(f"q{n:02}" for n in range(12)))
+    monkeypatch.setattr(text_search, "_STREAMS_MAX", 13)
+
+    text, (_, is_complete, notes) = (
+        reader.get("/search?q=ann").text,
+        find("--text", "a"),
+    )
+
+    assert "And 3 more queues. There is no history of succeeded jobs" in text
+    assert "no history of succeeded jobs to search in mail, orders, q00 and 10" in notes
+    assert all("not searched in the last 1 stream" in one for one in (text, notes))
+    assert not is_complete

@@ -11,7 +11,7 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.job_state import EVERYWHERE, lacks_option
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import Command, RoundTrips
-from felixresp.job_format import GROUP, HISTORY_NAME, queue_of, side_key_bytes
+from felixresp.job_format import HISTORY_NAME, queue_of, side_key_bytes
 from felixresp.tools.queries.jobs import SUCCEEDED, Job
 from felixresp.tools.queries.overview import Stream, ask_overview
 from felixresp.tools.queries.queues import ask_each_if_possible, id_order
@@ -20,7 +20,7 @@ from felixresp.tools.queries.text_replies import as_bytes
 
 QUEUE_ROWS = 10
 _STATES = *EVERYWHERE, SUCCEEDED
-_STREAMS_MAX = 10_000  # The most that XOVERVIEW returns.
+_STREAMS_MAX = 5000  # Listing more could outlast the deadline of a reply.
 # Limits of one pipeline, so that a caller can stop in time.
 _SCANS_MAX, _ENTRIES_MAX = 200, 20_000
 
@@ -126,7 +126,7 @@ class TextSearch:
 
     def _scans_of(self, stream: Stream) -> Iterator[_Scan]:
         names = [group.name for group in stream.groups]
-        group = GROUP.encode() if GROUP.encode() in names else min(names, default=b"")
+        group = names[0] if names else b""  # The least healthy has most to tell.
         name = queue_of(stream.key)
         # A scheduled job may come due, and a record is of a job that was once added.
         sizes = stream.scheduled, stream.length + stream.scheduled, stream.in_work
