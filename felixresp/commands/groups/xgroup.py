@@ -23,6 +23,7 @@ from felixresp.commands.groups.xgroup_config import (
     measured,
     shown_settings,
 )
+from felixresp.commands.groups.xjob_history import history_of, may_read_history
 from felixresp.commands.help import help_row
 from felixresp.commands.lookup import existing_group, managed_group, managed_stream
 from felixresp.commands.row import Row, container, one_key
@@ -235,8 +236,16 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"visibility-set", int(has_set_timeout(group))),
         (b"chosen-settings", chosen_settings(group)),
         (b"measured", measured(ctx, group)),
+        (b"history-length", _history_length(ctx, group.stream.key)),
     ]
     return Map(tuple(pairs))
+
+
+def _history_length(ctx: Context, key: bytes) -> int | None:
+    if not may_read_history(ctx, b"xjob|scan", key):
+        return None
+    history = history_of(ctx, key)
+    return 0 if history is None else history.length
 
 
 def _catch_up(ctx: Context, group: Group) -> None:

@@ -39,12 +39,16 @@ class Problem:
                 break
         return list(by_reason.values())
 
+    def tells(self, cause: str) -> bool:
+        """Whether a named task has this reason."""
+        return any(_has_reason(task, cause) for task in self.named_tasks)
+
     def with_cause(self, cause: str, now: int) -> Problem:
         """Add the reason behind the group's state, unless a named task has it."""
         if not cause:
             return self
         one = self.finding
-        if any(_has_reason(task, cause) for task in self.named_tasks):
+        if self.tells(cause):
             # The task also says more than one of its jobs that keeps failing.
             text = sentence(one.stream, replace(one.group, failing_id=b""), now)
         else:

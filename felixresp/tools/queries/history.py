@@ -38,14 +38,20 @@ def read_history(queue: QueueGroup) -> RoundTrips[History | None]:
         pages = yield from ask_each(queue.keys, lambda k: ("XJOB", "SCAN", k, *scan))
     except ReplyError:
         return None
-    keys = [side_key_bytes(key, HISTORY_NAME) for key, page in pages.items() if page[1]]
+    keys = [key for key, page in pages.items() if page[1]]
     if not keys:
         return History(queue, False, ()) if queue.is_of_tasks else None
+    return History(queue, True, (yield from oldest_records(keys)))
+
+
+def oldest_records(keys: Sequence[bytes]) -> RoundTrips[Sequence[int]]:
+    """Return the time of each stream's oldest record, if the user may run XRANGE."""
     firsts = yield from ask_each_if_possible(
-        keys, lambda key: ("XRANGE", key, "-", "+", "COUNT", 1)
+        [side_key_bytes(key, HISTORY_NAME) for key in keys],
+        lambda key: ("XRANGE", key, "-", "+", "COUNT", 1),
     )
     ids = [rows[0][0] for rows in firsts.values() if rows]
-    return History(queue, True, [int(id_.partition(b"-")[0]) for id_ in ids])
+    return [int(id_.partition(b"-")[0]) for id_ in ids]
 
 
 def history_without(search: JobSearch) -> RoundTrips[History | None]:

@@ -24,11 +24,9 @@ from felixresp.tools.web.pages.cron import cron, run_now, run_question
 from felixresp.tools.web.pages.enqueue import enqueue, enqueue_form
 from felixresp.tools.web.pages.entry import entry
 from felixresp.tools.web.pages.job_change import change_job, job_question
-from felixresp.tools.web.pages.jobs import jobs
-from felixresp.tools.web.pages.letters import letters
 from felixresp.tools.web.pages.list_queue import list_queue
 from felixresp.tools.web.pages.overview import overview
-from felixresp.tools.web.pages.queue import queue
+from felixresp.tools.web.pages.queue import jobs, letters, queue
 from felixresp.tools.web.pages.search import search
 from felixresp.tools.web.pages.tasks import tasks
 from felixresp.tools.web.pages.workers import workers

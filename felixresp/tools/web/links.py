@@ -38,3 +38,18 @@ def in_url(values: Mapping[str, Value | None]) -> Sequence[tuple[str, str]]:
 def link(root: str, route: str, values: Mapping[str, Value | None]) -> str:
     query = urlencode(in_url(values), safe=_PLAIN)
     return f"{root}/{route}{'?' if query else ''}{query}"
+
+
+def tab_link(
+    root: str,
+    key: bytes,
+    group: bytes | None,
+    state: str,
+    q: Value | None = None,
+    task: Value | None = None,
+) -> str:
+    """Link to a queue's jobs in one state, with a text and a task to filter by."""
+    names = {"key": key, "group": group}
+    if state == "dead":
+        return link(root, "dead", {**names, "text": q, "task": task})
+    return link(root, "jobs", {**names, "state": state, "q": q, "task": task})

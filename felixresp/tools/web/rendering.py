@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
@@ -27,10 +28,10 @@ from felixresp.tools.display.matches import HOW_STORED, match_of
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.steps import GROUP
 from felixresp.tools.queries.text_replies import as_bytes
-from felixresp.tools.web.links import in_url, link, name_in_url
+from felixresp.tools.web.links import in_url, link, name_in_url, tab_link
 from felixresp.tools.web.way_back import back_value
-from felixresp.tools.web.widgets import job_rows, signs, timeline
-from felixresp.tools.web.widgets.charts import chart, shares
+from felixresp.tools.web.widgets import findings, job_rows, queue_rows, signs, timeline
+from felixresp.tools.web.widgets.charts import spark
 from felixresp.tools.web.widgets.field_values import read_value
 from felixresp.tools.web.widgets.task_charts import outcomes, run_times
 
@@ -55,6 +56,8 @@ class Rendering:
             "content": jobs.content,
             "due": formatting.due,
             "duration": timeline.duration,
+            "example": findings.example,
+            "others_like": findings.others_like,
             "id_time": explanations.entry_time,
             "up_to": explanations.up_to,
             "in_url": in_url,
@@ -72,7 +75,6 @@ class Rendering:
             "value": read_value,
         }
         self._templates.globals |= {
-            "chart": chart,
             "databases": databases,
             "counted": formatting.counted,
             "hint": hint,
@@ -93,7 +95,11 @@ class Rendering:
             "how_stored": HOW_STORED,
             "back_value": back_value,
             "match_of": match_of,
-            "shares": shares,
+            "spark": spark,
+            "tab_link": partial(tab_link, root),
+            "group_counts": queue_rows.group_counts,
+            "queue_counts": queue_rows.queue_counts,
+            "queue_notes": queue_rows.queue_notes,
             "outcomes": outcomes,
             "run_times": run_times,
             "tasks": task_stats,

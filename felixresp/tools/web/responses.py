@@ -90,6 +90,7 @@ class Responses:
         frame = {
             "reload_s": _RELOAD_S if is_stale else page.reload_s,
             "refresh_s": _RELOAD_S if is_stale else page.refresh_s,
+            "refresh_from": None,
             "alarm": False,
             "here": request.raw_path,
             "is_stale": is_stale,

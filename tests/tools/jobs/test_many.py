@@ -18,7 +18,8 @@ from felixresp.slots import hash_slot
 from felixresp.tasks import App, JobCancelled, JobFailed
 from felixresp.tools.queries import ending
 from felixresp.tools.queries.bulk import action, survey
-from felixresp.tools.web.pages import bulk, jobs
+from felixresp.tools.web.pages import bulk
+from felixresp.tools.web.queue_page import job_list
 from tests.shards.nodes import Node
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import until
@@ -80,7 +81,7 @@ def test_jobs_are_counted_and_filtered_by_task_and_pattern(call):
 def test_the_pages_of_a_queue_have_each_job_once_and_in_order(
     reader, redis, monkeypatch, query
 ):
-    monkeypatch.setattr(jobs, "ROWS", 5)
+    monkeypatch.setattr(job_list, "ROWS", 5)
     create(redis)
     for at in range(24):  # IDs and due times repeat, and one partition has most.
         key = KEYS[at % 3 if at < 18 else 0]
@@ -329,7 +330,7 @@ def test_refused_permissions_are_in_the_account(reader, redis):
 def test_a_long_action_shows_its_progress_and_can_be_stopped(
     reader, redis, monkeypatch
 ):
-    monkeypatch.setattr(jobs, "COUNT_S", 0)
+    monkeypatch.setattr(job_list, "COUNT_S", 0)
     page = retrying(reader)
     assert "Counted 10 so far" in page.text
     pages = [reader.get(page.links["Count all"]) for _ in range(3)]

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from felixresp.tools.web.pages import jobs
+from felixresp.tools.web.queue_page import job_list
 from felixresp.tools.web.widgets.charts import chart, shares
 
 pytestmark = pytest.mark.usefixtures("mail")
@@ -35,8 +35,8 @@ def test_each_state_has_its_list(reader, mail):
 
 
 def test_a_search_pages_through_all_states(reader, monkeypatch):
-    monkeypatch.setattr(jobs, "ROWS", 3)
-    monkeypatch.setattr(jobs, "SEARCH_S", 0)  # One call for each page.
+    monkeypatch.setattr(job_list, "ROWS", 3)
+    monkeypatch.setattr(job_list, "SEARCH_S", 0)  # One call for each page.
     first = reader.get("/jobs?key=mail&q=own-")
     second = reader.get(first.links["Search on"])
 

@@ -8,7 +8,7 @@ from redis import Redis, ResponseError
 
 from felixresp.job_format import HISTORY_NAME, job_id_at, result_key, side_key
 from felixresp.tasks.queues import name_fields
-from felixresp.tools.web.pages import jobs
+from felixresp.tools.web.queue_page import job_list
 from tests.released.test_upgrade import wrapper_for
 from tests.support.server_process import HOST, ServerProcess
 from tests.tools.jobs.test_steps import sign_in_as
@@ -91,8 +91,8 @@ def test_options_that_do_not_apply_are_refused(redis, words):
 def test_partitions_are_merged_newest_first(redis, call, reader, monkeypatch, search_s):
     create(redis, *PARTITIONS)
     fill(redis, PARTITIONS, 20)
-    monkeypatch.setattr(jobs, "ROWS", 4)
-    monkeypatch.setattr(jobs, "SEARCH_S", search_s)
+    monkeypatch.setattr(job_list, "ROWS", 4)
+    monkeypatch.setattr(job_list, "SEARCH_S", search_s)
 
     assert numbers(call(f"{LIST} --count 4")) == [19, 18, 17, 16]
     assert numbers(call(f"{LIST} --count 4 --task t0")) == [18, 16, 14, 12]

@@ -8,7 +8,7 @@ import pytest
 from redis import Redis
 
 from felixresp.tools.web.dead_letters import search
-from felixresp.tools.web.pages import letters
+from felixresp.tools.web.queue_page import letter_list
 from tests.tools.web.jobs import bury
 from tests.tools.web.reader import Answer, Reader
 
@@ -59,7 +59,7 @@ def test_letters_are_listed_although_their_count_takes_too_long(
     reader, ids, monkeypatch
 ):
     with monkeypatch.context() as patched:
-        patched.setattr(letters, "COUNT_S", 0)
+        patched.setattr(letter_list, "COUNT_S", 0)
         page = reader.get(PAGE)
 
     assert "Counting by reason took too long" in page.text
@@ -253,7 +253,7 @@ def test_reasons_are_counted_again_when_letters_came_or_went(
 def test_numbers_are_true_with_more_reasons_than_the_server_tells(
     reader: Reader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(letters, "REASONS_MAX", 2)
+    monkeypatch.setattr(letter_list, "REASONS_MAX", 2)
     monkeypatch.setattr("felixresp.tools.queries.queues.reasons.REASONS_MAX", 2)
 
     assert "All reasons 30 " in reader.get(PAGE).text

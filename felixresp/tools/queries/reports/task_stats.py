@@ -74,7 +74,11 @@ class TaskRow:
 
     @cached_property
     def run(self) -> Percentiles:
-        return _percentiles(self._series("run"))
+        return _percentiles(self.run_histogram)
+
+    @property
+    def run_histogram(self) -> dict[int, int]:
+        return self._series("run")
 
     @cached_property
     def wait(self) -> Percentiles:
@@ -209,6 +213,14 @@ def _counts(text: bytes) -> dict[int, int]:
         for first, *values in json.loads(words.decode()):
             counts.update(compress(zip(count(first), values), values))
     return counts
+
+
+def run_percentiles(rows: Sequence[TaskRow]) -> Percentiles:
+    """Return the percentiles of the runs of all these tasks."""
+    total = Counter[int]()
+    for row in rows:
+        total.update(row.run_histogram)
+    return _percentiles(dict(sorted(total.items())))
 
 
 def _percentiles(histogram: Mapping[int, int]) -> Percentiles:

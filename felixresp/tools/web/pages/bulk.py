@@ -22,13 +22,9 @@ from felixresp.tools.web import bulk_change
 from felixresp.tools.web.access.sessions import ACTIONS_MAX
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.links import Value
-from felixresp.tools.web.pages.jobs import (
-    QueueView,
-    filter_values,
-    read_filter,
-    view_queue,
-)
 from felixresp.tools.web.question import Example, Link, Question
+from felixresp.tools.web.queue_page.job_list import filter_values, read_filter
+from felixresp.tools.web.queue_view import QueueView, view_queue
 from felixresp.tools.web.refusals import error_text, read_only
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 

@@ -12,8 +12,8 @@ from felixresp.tools.display.hints import hint, hints_for
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.jobs import new_fields, stream_for
 from felixresp.tools.web.backend import Unreachable
-from felixresp.tools.web.pages.jobs import QueueView, view_queue
 from felixresp.tools.web.question import Link, Question
+from felixresp.tools.web.queue_view import QueueView, view_queue
 from felixresp.tools.web.refusals import NO_REPLY, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 

@@ -23,7 +23,7 @@ from felixresp.tools.queries.overview import read_overview
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.steps import GROUP, Child, read_steps
 from felixresp.tools.queries.text_replies import as_bytes
-from felixresp.tools.web.pages.jobs import ambiguous, named_job, view_queue
+from felixresp.tools.web.queue_view import ambiguous, named_job, view_queue
 from felixresp.tools.web.visit import Message, Page, Redirect, Visit
 from felixresp.tools.web.way_back import given_back, way_back
 from felixresp.tools.web.widgets.field_values import Value, read_value

@@ -25,8 +25,8 @@ from felixresp.tools.queries.history import find_success
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.links import Value
-from felixresp.tools.web.pages.jobs import QueueView, named_job, view_queue
 from felixresp.tools.web.question import Link, Question
+from felixresp.tools.web.queue_view import QueueView, named_job, view_queue
 from felixresp.tools.web.refusals import NO_REPLY, read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 from felixresp.tools.web.way_back import given_back, way_back

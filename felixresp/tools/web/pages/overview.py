@@ -13,9 +13,9 @@ from felixresp.tools.display.diagnosis import (
     findings,
     headline,
 )
-from felixresp.tools.display.explanations import pattern_line
 from felixresp.tools.display.problems import Problem, problems
 from felixresp.tools.queries.connection import Arg
+from felixresp.tools.queries.details import Reason
 from felixresp.tools.queries.overview import Overview
 from felixresp.tools.queries.queues import affected, ask_queues
 from felixresp.tools.queries.queues.groups import as_description, describe_each
@@ -27,6 +27,8 @@ from felixresp.tools.queries.reports.databases import (
 from felixresp.tools.queries.reports.task_stats import NO_TASKS
 from felixresp.tools.web.pages.tasks import failed_tasks
 from felixresp.tools.web.visit import SKIP_MAX, Page, Visit
+from felixresp.tools.web.widgets.charts import plot
+from felixresp.tools.web.widgets.findings import Shown, shown
 
 ROWS = 20
 REFRESH_S = 5
@@ -83,6 +85,7 @@ async def overview(visit: Visit) -> Page:
         "overview.html",
         {
             "found": found,
+            "chart": plot(found.added_hour, found.finished_hour, found.now),
             "full": full,
             "alarm": full
             or found.lists.unconsumed
@@ -120,10 +123,10 @@ def containing(text: str) -> bytes:
     return b"*%b*" % exactly(text.encode("utf-8", "replace"))
 
 
-async def _completed(visit: Visit, problem: Problem, now: int) -> Problem:
+async def _completed(visit: Visit, problem: Problem, now: int) -> Shown:
     """Add what takes more requests: the user's permissions, and a missing reason."""
     one = await _allowed(visit, problem.finding)
-    return replace(problem, finding=one).with_cause(await _cause(visit, one, now), now)
+    return shown(replace(problem, finding=one), await _cause(visit, one, now), now)
 
 
 async def _allowed(visit: Visit, one: Finding) -> Finding:
@@ -137,8 +140,7 @@ async def _allowed(visit: Visit, one: Finding) -> Finding:
     return replace(one, badge=replace(one.badge, step=NextStep.WHY))
 
 
-async def _cause(visit: Visit, one: Finding, now: int) -> str:
+async def _cause(visit: Visit, one: Finding, now: int) -> Reason:
     if one.group.state == "dying" and one.group.dead_letters > _LETTERS_MAX:
-        return ""
-    trips = find_cause(one.stream, one.group, now)
-    return pattern_line(await visit.session.server.run(trips))
+        return Reason()
+    return await visit.session.server.run(find_cause(one.stream, one.group, now))

@@ -1,53 +1,120 @@
-"""The geometry of the throughput charts and the progress bar."""
+"""The geometry of the charts of the last hour, one bar for each minute."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from itertools import dropwhile
+from typing import NamedTuple
+
+from felixresp.engine.rates import MINUTE_MS, MINUTES
+from felixresp.text.formatting import number
 
 _STEPS = 2, 4, 6, 8, 10  # A scale ends at one of these times a power of ten.
-_SHARE_MIN = 0.5  # Percent, so that one job among millions can be seen.
+_STEP, _BAR = 10, 7  # The width of a minute, and of its bar.
+_HEIGHT, _BELOW, _GAP = 200, 100, 4  # Above the axis, below it, and between.
+_SPARK_HEIGHT = 40
+_BAR_MIN = 2  # So that one job among millions can be seen.
 
 
-@dataclass(frozen=True, slots=True)
-class Chart:
-    """The paths of enqueued and acknowledged jobs, on one scale."""
+class Plot(NamedTuple):
+    """SVG paths: bars for the finished jobs, a line for the enqueued ones, and bars
+    below the axis for the failed attempts."""
 
-    added: str
+    height: int
+    grid: str
     finished: str
-    area: str  # The area under ``finished``.
-    top: int  # The value at the upper edge.
+    caps: str  # The upper edges of ``finished``.
+    added: str
+    failed: str
+    scale: Sequence[tuple[str, str]]  # Each label, after its position from the top.
+    ticks: Sequence[int]  # The times at the quarters of the hour, without its end.
+    summary: str
 
 
-def chart(
-    added: Sequence[int], finished: Sequence[int], width: int, height: int
-) -> Chart | None:
-    """Return the paths, or None if all values are 0."""
-    highest = max((*added, *finished), default=0)
-    if not highest:
-        return None
-    power = 10 ** (len(str(highest)) - 1)
-    top = next(step * power for step in _STEPS if step * power >= highest)
-    scale = (height - 2) / top
-    enqueued, done = (_line(each, width, height, scale) for each in (added, finished))
-    return Chart(enqueued, done, f"{done}V{height}H0z" if done else "", top)
+class Spark(NamedTuple):
+    finished: str  # An area.
+    added: str
+    summary: str
 
 
-def _line(values: Sequence[int], width: int, height: int, scale: float) -> str:
-    step = width / max(len(values) - 1, 1)
-    # The one-pixel offset keeps a line at zero visible.
-    points = (
-        f"{i * step:.0f} {height - 1 - value * scale:.1f}"
-        for i, value in enumerate(values)
+def plot(
+    added: Sequence[int],
+    finished: Sequence[int],
+    until_ms: int,
+    failed: Sequence[int] = (),
+) -> Plot:
+    top = round_up(max((*added, *finished), default=0))
+    heights = _scaled(finished, top, _HEIGHT)
+    lines = {0: top, _HEIGHT // 2: top // 2, _HEIGHT: 0}
+    depths: Sequence[tuple[int, int]] = ()
+    if any(failed):
+        # The same scale as above, unless the failures would not fit.
+        bottom = max(top // 2, round_up(max(failed)))
+        lines[_HEIGHT + _GAP + _BELOW] = bottom
+        depths = _scaled(failed, bottom, _BELOW)
+    height, quarter_ms = max(lines), MINUTES // 4 * MINUTE_MS
+    return Plot(
+        height=height,
+        grid="".join(f"M0 {y}H{MINUTES * _STEP}" for y in lines),
+        finished="".join(_bar(x, _HEIGHT, -size) for x, size in heights),
+        caps="".join(f"M{x} {_HEIGHT - size}h{_BAR}" for x, size in heights),
+        added=_line(added, top, _HEIGHT),
+        failed="".join(_bar(x, _HEIGHT + _GAP, size) for x, size in depths),
+        scale=[(f"{100 * y // height}%", _short(value)) for y, value in lines.items()],
+        ticks=range(until_ms - 4 * quarter_ms, until_ms, quarter_ms),
+        summary=_summary(added, finished, failed),
     )
-    return f"M{' '.join(points)}" if values else ""
 
 
-def shares(counts: Mapping[str, int]) -> Iterator[tuple[str, float, float]]:
-    """Yield the name, position and width in percent of each part that is not empty."""
-    parts = {name: count for name, count in counts.items() if count}
-    spare, total, left = 100 - _SHARE_MIN * len(parts), sum(parts.values()), 0.0
-    for name, count in parts.items():
-        width = _SHARE_MIN + spare * count / total
-        yield name, left, width
-        left += width
+def spark(added: Sequence[int], finished: Sequence[int]) -> Spark | None:
+    """Return a small chart without a scale, or None if nothing has happened."""
+    top = max((*added, *finished), default=0)
+    if not top:
+        return None
+    heights = _scaled(finished, top, _SPARK_HEIGHT)
+    area = "".join(_bar(x, _SPARK_HEIGHT, -size, _STEP) for x, size in heights)
+    return Spark(area, _line(added, top, _SPARK_HEIGHT), _summary(added, finished))
+
+
+def round_up(highest: int) -> int:
+    """Return the end of a scale, whose half is a round number too."""
+    power: int = 10 ** (len(str(highest)) - 1)
+    return next(step * power for step in _STEPS if step * power >= highest)
+
+
+def _scaled(values: Sequence[int], top: int, height: int) -> list[tuple[int, int]]:
+    """Return the position and size of each bar."""
+    return [
+        (at * _STEP, max(height * value // top, _BAR_MIN))
+        for at, value in enumerate(values)
+        if value
+    ]
+
+
+def _bar(x: int, base: int, size: int, width: int = _BAR) -> str:
+    return f"M{x} {base}v{size}h{width}V{base}z"
+
+
+def _line(values: Sequence[int], top: int, height: int) -> str:
+    """Begin with the first job: before it, the server may not have counted at all."""
+    points = [
+        f"{at * _STEP + _BAR // 2} {height - height * value // top}"
+        for at, value in dropwhile(lambda pair: not pair[1], enumerate(values))
+    ]
+    if len(points) == 1:
+        return f"M{points[0]}m-{_BAR // 2} 0h{_BAR}"
+    return f"M{' '.join(points)}" if points else ""
+
+
+def _short(value: int) -> str:
+    for unit, suffix in ((1_000_000, "M"), (1000, "k")):
+        if value >= unit:
+            return f"{value / unit:g}{suffix}"
+    return str(value)
+
+
+def _summary(
+    added: Sequence[int], finished: Sequence[int], failed: Sequence[int] = ()
+) -> str:
+    text = f"{number(sum(added))} enqueued, {number(sum(finished))} finished"
+    return f"{text}, {number(sum(failed))} failed attempts" if any(failed) else text

@@ -1,19 +1,20 @@
-"""The dead-letter page: counts by reason, filters, and the list."""
+"""A queue's dead letters: counts by reason, filters, and the list."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from felixresp.client.errors import ReplyError
 from felixresp.clock import seconds
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
 from felixresp.tools.queries.queues import ask_each, read_rows
-from felixresp.tools.queries.queues.groups import describe_group
 from felixresp.tools.queries.queues.letters import START
 from felixresp.tools.queries.queues.lookup import QueueGroup
-from felixresp.tools.queries.queues.reasons import count_letters
+from felixresp.tools.queries.queues.reasons import count_letters, merge_reasons
 from felixresp.tools.web.dead_letters.filter_form import (
     AGES,
     CAUSES,
@@ -21,8 +22,10 @@ from felixresp.tools.web.dead_letters.filter_form import (
     link_values,
     read_filter,
 )
-from felixresp.tools.web.dead_letters.search import ROWS, Search, letter_group
-from felixresp.tools.web.visit import Page, Visit
+from felixresp.tools.web.dead_letters.search import ROWS, Search
+from felixresp.tools.web.queue_page.listing import Listing, is_sampled, read_sample
+from felixresp.tools.web.queue_view import QueueView
+from felixresp.tools.web.visit import Visit
 
 _REASONS_SHOWN = 20
 COUNT_S = 10.0  # Then the page lists the letters without the counts by reason.
@@ -35,6 +38,7 @@ class Reasons:
     rows: Sequence[Reason]
     is_whole: bool
     timed_out: bool = False
+    is_sample: bool = False
 
     @property
     def total(self) -> int:
@@ -57,65 +61,66 @@ class _PageState:
     search: Search
 
 
-async def letters(visit: Visit) -> Page:
-    target = await letter_group(visit)
-    began_s = seconds()
-    now = await visit.now()
-    group = await visit.session.server.run(
-        describe_group(target.group_keys, target.group)
-    )
+async def read_letters(visit: Visit, queue: QueueView) -> Listing:
+    """List a page of dead letters. Raises ReplyError."""
+    began_s, now = seconds(), await visit.now()
     filter_ = read_filter(visit, now)
-    found = await _find(visit, target, filter_.before(now), group.dead_letters)
+    found = await _find(visit, queue, filter_, now)
     reasons, search = found.reasons, found.search
     if not visit.text("stop"):
         await search.advance(visit, began_s)
-    matching = reasons.matching(filter_)
+    matching = reasons.matching(filter_) if filter_ else queue.counts["dead"]
     if filter_.reads_entries and search.is_done and not visit.text("from"):
         matching = search.scan.matched
     is_scanning = not search.is_done and not visit.text("stop")
-    return Page(
-        "letters.html",
-        {
-            "key": visit.name("key"),
-            "name": target.group,
-            "target": target,
-            "group": group,
-            "letters_max": int(group.settings.get("max-dead-letters", 0)),
-            "form": link_values(visit),
-            "filter": filter_,
-            "selected": form_values(search.filter),
-            "causes": CAUSES,
-            "ages": AGES,
-            "reasons": reasons,
-            "top_reasons": reasons.rows[:_REASONS_SHOWN],
-            "search": search,
-            "matching": matching,
-            "is_scanning": is_scanning,
-            "from": visit.name("from") or None,
-            "skip": visit.skip,
-            "rows": ROWS,
-        },
-        now,
-        refresh_s=0.1 if is_scanning else 0,
-        reload_s=0 if is_scanning else None,
-    )
+    context = {
+        "form": link_values(visit),
+        "filter": filter_,
+        "selected": form_values(search.filter),
+        "causes": CAUSES,
+        "ages": AGES,
+        "reasons": reasons,
+        "top_reasons": reasons.rows[:_REASONS_SHOWN],
+        "search": search,
+        "matching": matching,
+        "is_scanning": is_scanning,
+        "from": visit.name("from") or None,
+        "skip": visit.skip,
+        "rows": ROWS,
+    }
+    kept = {"q": visit.text("text"), "task": filter_.task}
+    return Listing("queue/letters.html", "dead", context, kept, is_busy=is_scanning)
 
 
 async def _find(
-    visit: Visit, target: QueueGroup, filter_: Filter, total: int
+    visit: Visit, queue: QueueView, filter_: Filter, now: int
 ) -> _PageState:
-    """Resume this page's search, or start one. ``total`` is the unfiltered count."""
-    start = visit.name("from")
+    """Resume this page's search, or start one."""
+    target, start = queue.found, visit.name("from")
     query = link_values(visit)
     name = f"letters {target.group_keys} {target.group!r} {query} {start!r}"
     found = visit.session.cache.use(name)
     if isinstance(found, _PageState) and not found.search.is_done:
         return found
+    if filter_ or visit.text("count") or not is_sampled(queue, "dead"):
+        total = queue.counts["dead"]
+        reasons = await _reasons(visit, target, filter_.before(now), total)
+    else:
+        reasons = await _sampled_reasons(visit, queue)
     all_ = filter_.reads_entries and not start
-    search = Search(target, filter_, start or START, all_=all_)
-    found = _PageState(await _reasons(visit, target, filter_, total), search)
+    search = Search(target, filter_.before(now), start or START, all_=all_)
+    found = _PageState(reasons, search)
     visit.session.cache.keep(name, found)
     return found
+
+
+async def _sampled_reasons(visit: Visit, queue: QueueView) -> Reasons:
+    rows: Sequence[Reason] = ()
+    with suppress(
+        ReplyError
+    ):  # XDLQ, which lists the letters, has its own permissions.
+        rows = merge_reasons((await read_sample(visit, queue, "dead")).groups)
+    return Reasons(rows, is_whole=False, is_sample=True)
 
 
 async def _reasons(

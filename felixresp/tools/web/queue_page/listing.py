@@ -1,0 +1,57 @@
+"""The list under a queue's tabs, and what stands in for one that is refused."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from felixresp.tools.queries.bulk.filter import Filter
+from felixresp.tools.queries.bulk.survey import Summary
+from felixresp.tools.queries.queues.reasons import count_retries, retry_sample
+from felixresp.tools.queries.queues.schedules import read_schedules
+from felixresp.tools.web.links import Value
+from felixresp.tools.web.queue_view import QueueView
+from felixresp.tools.web.visit import Visit
+
+# A page counts up to COUNTED_MAX jobs by task and reason. Of more it counts a sample,
+# unless it is asked for all, so that its time does not grow with the queue.
+COUNTED_MAX, SAMPLE = 20_000, 1000
+_REASONS = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    template: str
+    state: str  # Empty for a search of all states.
+    context: Mapping[str, object]
+    # The part of the filter that every list applies, and that the tabs therefore keep.
+    kept: Mapping[str, Value | None] = field(default_factory=dict)
+    is_busy: bool = False  # A search or a count goes on with the next request.
+
+
+def is_sampled(queue: QueueView, state: str) -> bool:
+    return queue.counts[state] > COUNTED_MAX
+
+
+async def read_sample(visit: Visit, queue: QueueView, state: str) -> Summary:
+    """Count the first jobs by task and reason. Raises ReplyError."""
+    summary = Summary(queue.keys, queue.group, [state], Filter())
+    summary.options = *summary.options, "COUNT", SAMPLE
+    while summary.count < SAMPLE and not summary.is_done:
+        await visit.session.server.run(summary.step())
+    return summary
+
+
+async def refused_listing(
+    visit: Visit, queue: QueueView, state: str, error: Exception
+) -> Listing:
+    """Show the retrying and the scheduled jobs as far as other commands tell them."""
+    run = visit.session.server.run
+    sampled, covered = retry_sample(queue.described)
+    context = {
+        "error": error,
+        "retries": (await run(count_retries(sampled, queue.group)))[:_REASONS],
+        "retries_covered": covered,
+        "timetable": await run(read_schedules(queue.found.queue)),
+    }
+    return Listing("queue/refused.html", state, context)

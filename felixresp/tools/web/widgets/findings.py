@@ -1,0 +1,40 @@
+"""A finding as the pages show it: a sentence, and real errors in place of patterns."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import NamedTuple
+
+from felixresp.text.escaping import reason_line
+from felixresp.text.formatting import number
+from felixresp.tools.display.diagnosis import sentence
+from felixresp.tools.display.explanations import pattern_line
+from felixresp.tools.display.problems import Problem
+from felixresp.tools.queries.details import Reason
+
+
+class Shown(NamedTuple):
+    problem: Problem
+    sentence: str
+    cause: Reason | None  # The failure behind the state, unless a named task has it.
+
+
+def shown(problem: Problem, cause: Reason, now: int) -> Shown:
+    one = problem.finding
+    if not cause.reason:
+        return Shown(problem, one.sentence, None)
+    if not problem.tells(pattern_line(cause)):
+        return Shown(problem, one.sentence, cause)
+    # The task also says more than one of its jobs that keeps failing.
+    text = sentence(one.stream, replace(one.group, failing_id=b""), now)
+    return Shown(problem, text, None)
+
+
+def example(row: Reason) -> str:
+    """Name a group of failures by its latest error."""
+    return reason_line(row.reason) or "No reason given"
+
+
+def others_like(row: Reason) -> str:
+    """Say that the example stands for errors that differ from it; else nothing."""
+    return f"and {number(row.count - 1)} like it" if row.varies else ""
