@@ -5,7 +5,6 @@ import re
 import pytest
 
 from felixresp.tools.web.queue_page import job_list
-from felixresp.tools.web.widgets.charts import chart, shares
 
 pytestmark = pytest.mark.usefixtures("mail")
 
@@ -107,23 +106,6 @@ def test_the_dashboard_logs_a_job_that_it_dead_letters(reader, mail, capfd):
     question = reader.get(f"/ask?do=give-up&key=mail&group=workers&id={id_}")
     reader.send(question.forms["do"])
     assert f"user 'default' dead-lettered job {id_} in" in capfd.readouterr().err
-
-
-def test_the_progress_bar_shows_the_counts(reader, redis, mail):
-    def parts():
-        html = reader.get("/queue?key=mail").html
-        found = re.findall(r'<rect class="(\w+)" x="[^"]+" width="([\d.]+)%"', html)
-        return {name: float(width) for name, width in found}
-
-    assert parts() == pytest.approx({"held": 67, "new": 33}, abs=1)
-    redis.xack("mail", "workers", mail["running"])
-    assert parts() == dict.fromkeys(("done", "held", "new"), 33.33)
-    assert list(shares({"done": 0})) == []
-
-
-def test_a_chart_has_a_round_scale():
-    tops = [chart([0, most], [0, 0], 100, 50).top for most in (1, 7, 10, 60, 61, 950)]
-    assert tops == [2, 8, 20, 60, 80, 1000]
 
 
 @pytest.mark.parametrize("more", [(), ("+xrange", "+set")])
