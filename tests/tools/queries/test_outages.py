@@ -7,7 +7,7 @@ import pytest
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.tools.queries.reports.outages import find_outage
 from felixresp.tools.queries.reports.task_stats import TaskRow, read_tasks
-from felixresp.tools.web.widgets.charts import run_times
+from felixresp.tools.web.widgets.task_charts import run_times
 
 DAY = 1440
 
