@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from felixresp.engine.groups.dlq.reasons import masked
 from felixresp.job_format import GROUP
 from felixresp.text.escaping import printable, reason_line
 from felixresp.text.formatting import age, counted, number, timestamp
@@ -69,6 +70,11 @@ def outage_size(row: TaskRow, now: int) -> str:
 
 def task_reason(row: TaskRow) -> str:
     return reason_line(row.reason) or ("No reason given" if row.failed else "")
+
+
+def is_last_reason_typical(row: TaskRow) -> bool:
+    """Whether the last error is an example of the commonest pattern."""
+    return masked(row.last_reason) == row.reason
 
 
 def duration(ms: int | None) -> str:

@@ -9,13 +9,13 @@ from typing import NamedTuple
 from felixresp.client.round_trips import Command
 from felixresp.text.escaping import printable, reason_line
 from felixresp.text.formatting import counted
-from felixresp.tools.display.jobs import content
 from felixresp.tools.display.matches import Match, matches
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.web.links import Value
 from felixresp.tools.web.visit import Page
+from felixresp.tools.web.widgets.job_rows import Call, call_of
 
 
 class Link(NamedTuple):
@@ -27,14 +27,14 @@ class Link(NamedTuple):
 class Example(NamedTuple):
     """What the question shows of a job, which may be too large to keep."""
 
-    content: str
+    call: Call
     reason: str
     matches: Sequence[Match]
 
     @classmethod
     def of(cls, job: Job, filter_: Filter) -> Example:
-        shown = content(job.fields) if job.fields else printable(job.id)
-        return cls(shown, reason_line(job.reason), matches(filter_, job))
+        call = call_of(job.id, job.fields)
+        return cls(call, reason_line(job.reason), matches(filter_, job))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -42,7 +42,7 @@ def test_every_command_takes_every_id_without_a_group(call, reader, dead, id_, e
     assert "send(" in call("dead discard mail --dry-run", id_)
     question = reader.get(f"/ask?do=discard&key=mail&id={id_}")
     assert dict(question.forms["do"].fields)["id"].startswith(entry)
-    assert "send(" in question.text
+    assert 'Jobs send "' in question.text
     assert call("dead redrive mail", id_, entry, "--yes") == "1 redriven.\n"
     assert set(ALL) - set(dead()) == {entry}
 

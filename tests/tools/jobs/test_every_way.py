@@ -1,6 +1,7 @@
 """Each operation on a job has the same outcome through every way in."""
 
 import json
+import re
 from dataclasses import dataclass, replace
 from urllib.parse import urlencode
 
@@ -157,7 +158,7 @@ class Ways:
             self._confirm(reader.send(page.forms["select"], *choice))
 
     def _confirm(self, question):
-        assert self.is_for_letters or "ship()" in question.text
+        assert self.is_for_letters or re.search(r"Jobs? ship\b", question.text)
         (route,) = question.forms.keys() & {"do", "job", "bulk"}
         self.fixture("reader").send(question.forms[route])
 

@@ -132,7 +132,7 @@ def test_waiting_jobs_are_cancelled_only_by_name_and_until_they_begin(
     form = reader.get("/jobs?key=shop&state=waiting&task=send").forms["select"]
     assert reader.send(form, ("do", "dead-letter")).status == 400
     question = reader.send(form, ("do", "cancel"))
-    assert question.text.count("send()") == 3
+    assert "3 of them send send send Cancel" in question.text
 
     redis.xreadgroup("workers", "w1", {"shop": ">"}, count=2)
     redis.xack("shop", "workers", ids[0])

@@ -45,13 +45,15 @@ def ids(tools):
     ]
 
 
-@pytest.mark.parametrize("path", ["/queue?key=mail", "/tasks", "/tasks?key=mail"])
+@pytest.mark.parametrize("path", ["/tasks", "/tasks?key=mail"])
 @pytest.mark.usefixtures("ids")
 def test_a_page_names_the_failing_task(tools, path):
     page = tools.page(path)
 
-    said = rf"{SINCE} {NAME} in mail OSError: <i>no</i> host \S+ 4 of 4 attempts failed"
-    assert re.search(said, page.text)
+    said = (
+        rf"{NAME} in mail {SINCE} 4 of 4 attempts failed, [^.]+\. (.*?) Retrying jobs"
+    )
+    assert re.search(said, page.text)[2] == "OSError: <i>no</i> host 1"
     assert page.text.count("attempts failed") == 1
     assert "<i>" not in page.html
     assert "<b>send" not in page.html
@@ -71,16 +73,43 @@ def test_one_click_leads_to_its_retrying_jobs_and_dead_letters(tools, ids):
     page = tools.page("/tasks")
 
     for label, own in (("Retrying jobs", ids[:2]), ("Dead letters", ids[3:5])):
-        jobs = tools.page(page.links[label]).text
-        assert all(id_ in jobs for id_ in own)
-        assert len(re.findall(r"\b\d{13}-\d+\b", jobs)) == 2
-    assert "Last failure OSError: <i>no</i> host 1" in tools.page(page.links[NAME]).text
+        jobs = tools.page(page.links[label]).html
+        listed = re.findall(r'type="checkbox" name="\w+" value="(\d+-\d+)', jobs)
+        assert sorted(listed) == sorted(own)
+    own_page = tools.page(page.links[NAME])
+    assert re.search(r"The last error, at \S+ OSError: <i>no</i> host 1", own_page.text)
+    assert own_page.links["Dead letters"] == page.links["Dead letters"]
+
+
+@pytest.mark.usefixtures("ids")
+def test_a_task_s_page_says_when_the_last_error_is_not_the_usual_one(tools):
+    path = tools.page("/tasks").links[NAME]
+    assert "another reason" not in tools.page(path).text
+
+    run(tools, "mail:{0}", NAME, "FATAL", "REASON", "KeyError: rare")
+
+    said = "KeyError: rare Most failures .*had another reason: OSError"
+    assert re.search(said, tools.page(path).text)
+
+
+@pytest.mark.usefixtures("ids")
+def test_a_task_s_page_has_the_figures_of_each_group(tools):
+    tools.ask("XGROUP CREATE mail:{0} audit 0", "XPOLL mail:{0} audit bob COUNT 3")
+    for row in tools.redis.xpending_range("mail:{0}", "audit", "-", "+", 3):
+        tools.redis.xack("mail:{0}", "audit", row["message_id"])
+
+    text = tools.page("/tasks?key=mail&task=bill").text
+
+    figures = re.findall(
+        r"\u203a (\w+).*?Succeeded (\d+) Failed attempts (\d+) Dead", text
+    )
+    assert figures == [("workers", "10", "2"), ("audit", "3", "0")]
 
 
 @pytest.mark.usefixtures("ids")
 def test_the_table_is_sorted_by_a_column(tools):
     page = tools.page("/tasks")
-    by_done = tools.page(page.links["Done"]).text
+    by_done = tools.page(page.links["Succeeded"]).text
 
     assert page.heading == "1 task is failing"
     assert page.text.rindex(NAME) < page.text.index("bill in mail 10 2 1")
@@ -153,7 +182,7 @@ def test_without_statistics_it_leads_to_the_jobs_that_failed_before(tools):
         assert re.search(
             r"No task has run in mail since the last start.* since \d", said
         )
-    assert "3 retrying jobs" in tools.page(page.links["the queue"]).text
+    assert "Retrying 3" in tools.page(page.links["the queue"]).text
     assert "retrying or dead: felixresp explain mail" in text
 
     run(tools, "mail:{0}", "bill")

@@ -1,13 +1,14 @@
 """When did a task begin to fail?"""
 
 import random
+import re
 
 import pytest
 
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.tools.queries.reports.outages import find_outage
 from felixresp.tools.queries.reports.task_stats import TaskRow, read_tasks
-from felixresp.tools.web.widgets.task_charts import run_times
+from felixresp.tools.web.widgets.task_charts import outcomes, run_times
 
 DAY = 1440
 
@@ -92,4 +93,22 @@ def test_shards_are_added_and_the_reason_is_that_of_the_outage():
 def test_an_hour_of_runs_under_a_millisecond_has_a_bar():
     row = TaskRow([shard(b"0:5", b"", []) | {"runs": b"0:5"}], 0)
 
-    assert run_times(row, 0).whole.count("M") == 1
+    assert run_times(row, 0).above.count("M") == 1
+
+
+def test_failures_hang_below_the_axis_on_the_scale_of_successes():
+    row = TaskRow([shard(b"58:60,30", b"59:40", [])], 0)
+
+    bars = outcomes(row, 59 * MINUTE_MS, 1, 60)
+
+    assert (bars.top, bars.bottom, bars.axis, bars.totals) == (60, 40, 60, (90, 40))
+    assert re.findall(r"M(\d+) 60v-(\d+)", bars.above) == [("58", "60"), ("59", "30")]
+    assert bars.below.startswith("M59 60v40")
+
+
+def test_one_failure_among_millions_can_be_seen():
+    row = TaskRow([shard(b"59:5000000", b"59:1", [])], 0)
+
+    bars = outcomes(row, 59 * MINUTE_MS, 1, 60)
+
+    assert bars.below.startswith("M59 75v2h")

@@ -25,9 +25,9 @@ def test_all_schedules_are_listed_in_pages(reader, call, monkeypatch):
     page = reader.get("/cron")
 
     assert page.heading == "3 cron schedules"
-    assert "shop.digest mail @yearly UTC Last run None known" in page.text
-    assert "<b>a shop.report()" in page.text
-    assert "Actions b shop.report()" in reader.get(page.links["Next page"]).text
+    assert "shop.digest mail @yearly UTC None known" in page.text
+    assert "shop.report Name: <b>a" in page.text
+    assert "Actions shop.report Name: b " in reader.get(page.links["Next page"]).text
     assert reader.get("/cron?q=digest").heading == "1 cron schedule matches"
     assert len(call("cron").splitlines()) == 4
 
@@ -80,7 +80,7 @@ def test_a_last_run_that_died_is_shown_with_its_reason(reader, call, redis):
     ask("XNACK", "reports", "g", "FATAL", "IDS", 1, id_, "REASON", "OSError: <b>down")
     page, printed = reader.get("/cron"), call("cron")
 
-    assert "3 cron schedules, 1 last run died" in page.text
+    assert "3 cron schedules 1 last run died" in page.text
     assert "OSError" in reader.get(page.links[said]).text
     assert (printed.count("Died: "), printed.count(said)) == (1, 1)
     assert "OSError" in call(printed.partition("Details: felixresp ")[2])

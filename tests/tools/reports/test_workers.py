@@ -20,7 +20,8 @@ def test_workers_come_longest_first_in_pages(reader, call, redis, mail, monkeypa
 
     assert page.heading == "1 job running on 1 of 2 workers"
     assert "w1 mail, none" in page.text
-    assert mail["running"] in reader.get(page.links['send("<b>running")']).text
+    assert 'send "<b>running" mail' in page.text
+    assert mail["running"] in reader.get(page.links["send"]).text
     assert "Polls mail, none." in reader.get(page.links["w1"]).text
     assert "<a>idle none Idle" in second.text
     assert "w1" not in second.text + reader.get("/workers?q=idle").text

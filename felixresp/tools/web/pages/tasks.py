@@ -37,7 +37,8 @@ async def tasks(visit: Visit) -> Page:
         "skip": visit.skip,
         "rows": ROWS,
     }
-    return Page("tasks.html", context, found.now, refresh_s=_REFRESH_S)
+    template = "task" if key and task and found.rows else "tasks"
+    return Page(f"reports/{template}.html", context, found.now, refresh_s=_REFRESH_S)
 
 
 async def failed_tasks(visit: Visit, key: bytes | None = None) -> Tasks:

@@ -4,48 +4,70 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from operator import add
 
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.tools.queries.reports.task_stats import TaskRow, by_period
+from felixresp.tools.web.widgets.charts import round_up
 
-_BAR_MIN = 5  # Percent, so that one job among millions can be seen.
+_BAR_MIN = 2  # Percent of the height, so that one job among millions can be seen.
+_SIDES_RATIO_MAX = 3  # Leaves room for the labels on both sides of the axis.
 
 
 @dataclass(frozen=True, slots=True)
 class Bars:
-    """Paths of ``count`` bars, each 1 wide and up to 100 high."""
+    """Paths of ``count`` bars, each 1 wide, in a chart that is 100 high."""
 
-    whole: str
-    part: str  # The lower part of each bar.
+    above: str
+    caps: str  # The upper edges of ``above``.
+    below: str  # Hangs below the axis, on the same scale.
     count: int
+    axis: int  # The distance from the upper edge.
     top: int  # The value at the upper edge.
-    ticks: Sequence[int]  # Five times at equal distances, from edge to edge.
+    bottom: int  # The value at the lower edge.
+    totals: tuple[int, int]  # Above and below the axis.
+    ticks: Sequence[int]  # The times at which the chart's quarters begin.
 
 
 def outcomes(row: TaskRow, now: int, minutes: int, count: int) -> Bars:
-    """A task's attempts in each period, and the part that failed."""
+    """A task's succeeded jobs in each period, and below them its failed attempts."""
     done = by_period(row.done_by_minute, now, minutes, count)
     failed = by_period(row.failed_by_minute, now, minutes, count)
-    return _bars(list(map(add, done, failed)), failed, now, minutes)
+    return _bars(done, failed, now, minutes)
 
 
 def run_times(row: TaskRow, now: int) -> Bars:
-    """Runs of under a millisecond have a bar too."""
+    """The mean of each hour. Runs of under a millisecond have a bar too."""
     means = {at: max(ms, 1) for at, ms in row.mean_run_by_hour.items()}
     return _bars(by_period(means, now, 60, 24), (), now, 60)
 
 
-def _bars(whole: Sequence[int], part: Sequence[int], now: int, minutes: int) -> Bars:
-    top, step_ms = max(*whole, 1), minutes * MINUTE_MS
-    end_ms, span_ms = (now // step_ms + 1) * step_ms, len(whole) * step_ms
-    ticks = range(end_ms - span_ms, end_ms + 1, span_ms // 4)
-    return Bars(_columns(whole, top), _columns(part, top), len(whole), top, ticks)
+def _bars(above: Sequence[int], below: Sequence[int], now: int, minutes: int) -> Bars:
+    top, bottom = round_up(max(above)), 0
+    if any(below):
+        least = max(top, *below) // _SIDES_RATIO_MAX
+        top, bottom = round_up(max(top, least)), round_up(max(*below, least))
+    scale = 100 / (top + bottom)
+    axis = round(top * scale)
+    ups, downs = _heights(above, scale), _heights(below, scale)
+    step_ms = minutes * MINUTE_MS
+    end_ms, span_ms = (now // step_ms + 1) * step_ms, len(above) * step_ms
+    return Bars(
+        above="".join(f"M{at} {axis}v-{up}h.75V{axis}z" for at, up in ups),
+        caps="".join(f"M{at} {axis - up}h.75" for at, up in ups),
+        below="".join(f"M{at} {axis}v{down}h.75V{axis}z" for at, down in downs),
+        count=len(above),
+        axis=axis,
+        top=top,
+        bottom=bottom,
+        totals=(sum(above), sum(below)),
+        ticks=range(end_ms - span_ms, end_ms, span_ms // 4),
+    )
 
 
-def _columns(values: Sequence[int], top: int) -> str:
-    return "".join(
-        f"M{at} 100v-{max(100 * value // top, _BAR_MIN)}h.85V100z"
+def _heights(values: Sequence[int], scale: float) -> list[tuple[int, int]]:
+    """Return the position and the height of each bar that is not empty."""
+    return [
+        (at, max(round(value * scale), _BAR_MIN))
         for at, value in enumerate(values)
         if value
-    )
+    ]
