@@ -5,6 +5,7 @@ import json
 import pytest
 
 from felixresp.cli.jobs import killing
+from tests.tools.web.job_page import state_on
 
 
 @pytest.fixture(params=["exports", "exports:{1}"])
@@ -33,7 +34,7 @@ def test_the_commands_name_the_state(call, entry_id):
 @pytest.mark.usefixtures("entry_id")
 def test_the_pages_name_the_state_and_offer_a_kill(reader):
     assert "Kill…" in reader.get("/jobs?key=exports&q=2030").links
-    link = reader.get("/jobs?key=exports&state=running").links["export(2030)"]
+    link = reader.get("/jobs?key=exports&state=running").links["export"]
     page = reader.get(link)
     assert state_on(page) == "Cancelling"
     assert (page.heading, "2030" in page.text) == ("export", True)
