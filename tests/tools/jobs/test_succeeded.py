@@ -110,7 +110,7 @@ def test_partitions_are_merged_newest_first(redis, call, reader, monkeypatch, se
 @pytest.mark.parametrize(("user", "stays"), [("viewer", False), ("ops", True)])
 def test_a_job_is_shown_by_either_id(server, redis, call, reader, user, stays):
     entry = succeed(redis, result='"<i>sent' + "x" * 2000, stays=stays)
-    succeed(redis, id="other", args=f'["own", "{entry}"]')
+    succeed(redis, id="other", task="bill", args=f'["own", "{entry}"]')
     sign_in_as(reader, redis, user)
     url = f"redis://{user}:pw@{HOST}:{server.port}"
     tab = reader.get(reader.get("/jobs?key=mail").links["Succeeded"])
