@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from felixresp.client.reply_maps import named, read_map
-from felixresp.client.round_trips import RoundTrips, ask
+from felixresp.client.round_trips import Command, RoundTrips, ask
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.text_replies import as_bytes
 
@@ -112,7 +112,7 @@ class JobSearch:
         return is_full or self._pass == _END or not self.cursor
 
     def step(self) -> RoundTrips[None]:
-        request = "XFIND", self._id, self._cursor, *self._options
+        request: Command = "XFIND", self._id, self._cursor, *self._options
         (reply,) = as_bytes((yield from ask(request)))
         found = read_map(_Reply, reply)
         self.now = found.now

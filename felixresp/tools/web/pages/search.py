@@ -35,6 +35,7 @@ async def search(visit: Visit) -> Page | Message:
         spent_s = seconds() - began_s
     queues = list(found.text.queues.values()) if found.text else []
     queues.sort(key=lambda one: (one.is_whole, not one.matches, not one.has_history))
+    history = await server.run(history_without(found.ids)) if found.ids else None
     context = {
         "reports": reports,
         "wording": wording,
@@ -44,7 +45,7 @@ async def search(visit: Visit) -> Page | Message:
         "found": found,
         "queues": queues,
         "listed": queues[:_QUEUES],
-        "history": found.ids and await server.run(history_without(found.ids)),
+        "history": history,
         "is_first": cursor in ("", NAMES_AND_TEXT),
         "names_and_text": NAMES_AND_TEXT,
     }
