@@ -10,7 +10,7 @@ from threading import Event
 from felixresp.cli.web_demo import shop
 from felixresp.job_format import GROUP
 
-_NAMES = ("ann", "omar", "li.wei", "ida", "marta", "sam", "noor", "tom", "zoë", "raj")
+_NAMES = ("ann", "omar", "li.wei", "ida", "marta", "sam", "noor", "tom", "zoe", "raj")
 _FIRST_ORDERS = range(2001, 2051)
 _ENTRIES_MAX = 5000  # Only a queue that is paused for an hour or more grows to this.
 

@@ -120,7 +120,7 @@ async def resize_photo(name: str, width: int = 800) -> str:
 
 @app.cron("* * * * *", name="shop.import_catalog", queue="reports", unique=True)
 async def import_catalog() -> int:
-    skus = random.sample(range(100, 300), random.randint(12, 20))
+    skus = random.sample(range(100, 300), random.randint(10, 18))
     with suppress(QueueFull):  # Someone has paused the queue.
         await app.aenqueue_many(resize_photo.prepare(f"SKU-{sku}.jpg") for sku in skus)
     return len(skus)
