@@ -24,6 +24,13 @@ _FLAGS = (
     "--disable-sync",
     "--no-first-run",
 )
+# Even without a window, Chromium renders its own toolbar and keeps old pages alive.
+LEAN = (
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIReloadButton,"
+    "InitialWebUI,BackForwardCache,RenderDocument,SpareRendererForSitePerProcess",
+    "--disable-software-rasterizer",
+    "--kiosk",
+)
 PHONE, DESK = 390, 1440
 
 
