@@ -1,6 +1,7 @@
 """Dead letters are named and filtered as other jobs are, and no slip takes more."""
 
 import json
+import re
 import shlex
 from urllib.parse import urlencode
 
@@ -111,7 +112,9 @@ def test_a_filter_changes_what_it_lists(call, reader, dead, way, case):
         fields = [*page.forms["ask"].fields, ("which", "match"), ("do", "discard")]
         asked = reader.get(f"/ask?{urlencode(fields)}")
         reader.send(asked.forms["do"])
-        listing, question = page.text, asked.text
+        found = re.findall("Found in (.*?) Retry…", page.text)
+        listing = " ".join((*page.entries, *page.calls, *found))
+        question = asked.text
     assert [id_ for id_ in ALL if id_ in listing.split()] == expected
     assert [id_ for id_ in ALL if id_ not in dead()] == expected
     assert listing.count(mark) == len(expected)

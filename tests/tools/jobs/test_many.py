@@ -93,7 +93,7 @@ def test_the_pages_of_a_queue_have_each_job_once_and_in_order(
 
     page, seen = reader.get(f"/jobs?key=shop&{query}"), []
     for _ in range(20):
-        seen += map(int, re.findall(r"job\((\d+)\)", page.text))
+        seen += map(int, re.findall(r"job\((\d+)\)", " ".join(page.calls)))
         if "Next page" not in page.links:
             break
         page = reader.get(page.links["Next page"])
@@ -111,7 +111,9 @@ def test_the_pages_of_a_queue_have_each_job_once_and_in_order(
 @pytest.mark.usefixtures("shop")
 def test_one_click_selects_a_task_and_one_confirmation_runs_it(reader, redis):
     page = retrying(reader)
-    assert "send 28 SMTPError: mailbox * is full 20 since" in page.text
+    assert re.search(
+        r"send 28 SMTPError: mailbox \S+ is full 20 and 19 like", page.text
+    )
     assert "<b>down" not in page.html
     page = reader.get(page.links["send"])
     assert "All 28 that match" in page.text
@@ -409,7 +411,10 @@ def test_one_job_is_found_and_enqueued_under_the_queues_name(call, reader, redis
 def test_an_older_server_still_lists_jobs(reader, call, monkeypatch):
     monkeypatch.setattr(survey.Summary, "options", ("UNKNOWN",))
     page = retrying(reader)
-    assert (page.text.count("send("), "Dead-letter…" in page.text) == (28, False)
+    assert (" ".join(page.calls).count("send("), "Dead-letter…" in page.text) == (
+        28,
+        False,
+    )
     assert "too old" in call("jobs summary shop", status=1)
     monkeypatch.setattr(survey.Selection, "options", ("UNKNOWN",))
     assert "list shop workers --url" in call("jobs retry shop --all", status=1)

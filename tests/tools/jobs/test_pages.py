@@ -1,6 +1,7 @@
 """The dashboard lists and searches jobs, and changes one after a confirmation."""
 
 import re
+from html import unescape
 
 import pytest
 
@@ -10,7 +11,7 @@ pytestmark = pytest.mark.usefixtures("mail")
 
 
 def shown(page):
-    return re.findall(r'send\("<b>(\w+)"\)', page.text)
+    return re.findall(r'send\("<b>(\w+)"\)', " ".join((*page.calls, page.text)))
 
 
 def tab(reader, state):
@@ -19,16 +20,18 @@ def tab(reader, state):
 
 @pytest.mark.slow
 def test_each_state_has_its_list(reader, mail):
-    first = reader.get(reader.get("/queue?key=mail").links["Jobs"])
+    first = reader.get("/queue?key=mail")
     for state, id_ in mail.items():
-        page = reader.get(first.links[f"{state.capitalize()} 1"])
+        page = reader.get(first.links[state.capitalize()])
+        assert f"{state.capitalize()} 1 " in first.text
         assert shown(page) == [state]
         assert "<b>" + state not in page.html
-        entry = reader.get(page.links[f'send("<b>{state}")'])
+        entry = reader.get(re.search(r'href="(/entry[^"]+)', unescape(page.html))[1])
         assert id_ in entry.text
         assert entry.links.get("Run now…") == page.links.get("Run now…")
         assert entry.links.get("Cancel…") == page.links.get("Cancel…")
-        assert ("OSError: down" in page.text) == (state == "retrying")
+        rows = page.text.partition("Listed at")[0]
+        assert ("OSError: down" in rows) == (state == "retrying")
         assert ("Run now…" in page.links) == (state in ("retrying", "scheduled"))
         assert "Cancel…" in page.links
 
@@ -146,4 +149,6 @@ def test_a_job_too_large_for_the_form_gets_a_command_for_this_server(reader, ser
 def test_the_front_page_links_to_suspended_jobs(reader, redis, mail):
     nack = f"XNACK mail workers SILENT IDS 1 {mail['running']} DELAY 3600000 SUSPEND"
     redis.execute_command(nack)
-    assert "<b>running" in reader.get(reader.get("/").links["1 suspended job"]).text
+    assert shown(reader.get(reader.get("/").links["1 suspended in mail"])) == [
+        "running"
+    ]

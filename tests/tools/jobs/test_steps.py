@@ -38,9 +38,9 @@ def test_the_state_is_counted_and_listed(call, reader):
     assert (head[-1], row[-1]) == ("Suspended", "1")
     assert WAITS in call("jobs list albums")
     assert call("jobs list albums --state retrying --json") == ""
-    assert "and 1 suspended" in reader.get("/queue?key=albums").text
+    assert "Suspended 1 " in reader.get("/queue?key=albums").text
     jobs = reader.get("/jobs?key=albums")
-    assert WAITS in reader.get(jobs.links["Suspended 1"]).text
+    assert WAITS in reader.get(jobs.links["Suspended"]).text
     gauge = 'felixresp_group_suspended_entries{group="workers",stream="albums"} 1'
     assert gauge in reader.get("/metrics").html
 

@@ -100,7 +100,7 @@ def test_partitions_are_merged_newest_first(redis, call, reader, monkeypatch, se
     path, found = f"{TAB}&q=t1", []
     for _ in range(20):
         page = reader.get(path)
-        found += numbers(page.text)
+        found += numbers(" ".join(page.calls))
         if not (path := page.links.get("Next page") or page.links.get("Search on")):
             break
     assert (found, path) == (list(range(19, 0, -2)), None)
@@ -124,7 +124,9 @@ def test_a_job_is_shown_by_either_id(server, redis, call, reader, user, stays):
             assert part in text
         assert all(part in text for part in ("<u>ann", "<i>sent", "<s>render"))
     for page in lists + pages:
-        assert not re.search("<u>ann|<i>sent|<s>render|checkbox|[?&]do=", page.html)
+        assert not re.search(
+            "<u>ann|<i>sent|<s>render|checkbox|[?&]do=(?!pause)", page.html
+        )
     shown = json.loads(call("jobs show mail own --json", url))
     assert (shown["state"], shown["id"], shown["cut"]) == ("succeeded", entry, 1)
     assert "goes back to" in call(f"{LIST} --text bob", url)
@@ -181,7 +183,7 @@ def test_a_search_without_a_match_says_what_it_has_left_out(redis, call, reader)
 
     (hint,) = re.findall("felixresp (.+)", call("jobs list mail --text job-1"))
     link = reader.get("/jobs?key=mail&q=job-1").links["Search the succeeded jobs"]
-    assert numbers(call(hint)) == numbers(reader.get(link).text) == [1]
+    assert numbers(call(hint)) == numbers(" ".join(reader.get(link).calls)) == [1]
     for text in (call(f"{LIST} --text bob"), reader.get(f"{TAB}&q=bob").text):
         assert "back to 1970-01-01 00:00:01" in text
         assert "first 1000 bytes" in text

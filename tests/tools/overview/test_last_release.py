@@ -28,8 +28,8 @@ def test_every_view_works(tools):
         tools.page("/").text,
     ):
         assert "1 queue is healthy" in text
-    for text in (tools.call("explain s"), tools.page("/queue?key=s").text):
-        assert "1 job waiting, 1 running." in text
+    assert "1 job waiting, 1 running." in tools.call("explain s")
+    assert "Waiting 1 Running 1" in tools.page("/queue?key=s").text
     page = tools.page("/entry?key=s&group=g&id=2-0")
     for text in (tools.call("explain s g 2-0"), page.text):
         assert "The job has not been delivered yet." in text
@@ -47,7 +47,7 @@ def test_a_queue_has_one_name_but_a_row_for_each_partition(tools):
 
     for text in (tools.call("queues", 3), tools.page("/").text):
         assert "2 of 2 queues need attention" in text
-    assert "2 dead letters in the last hour" in tools.page("/queue?key=mail").text
+    assert "Dead 2 last hour: 2" in tools.page("/queue?key=mail").text
     assert "gone 2" in tools.page("/dead?key=mail").text
     assert tools.call("pause mail --yes") == "mail g is paused in 2 partitions."
     assert tools.call("dead redrive mail g --all --yes") == "2 redriven."

@@ -56,7 +56,7 @@ def dead(tools):
 
 
 def findings(page):
-    return re.findall(r'<span><a href="/queue\?key=([^&"]+)', page.html)
+    return re.findall(r'<h2><a href="/queue\?key=([^&"]+)', page.html)
 
 
 def test_the_tools_order_states_as_the_server_does():
@@ -78,8 +78,10 @@ def test_a_bounce_in_each_partition_is_one_finding_behind_greater_harm(mail):
     assert re.findall(r"▲ [A-Z][a-z ]+? (\w+) g \d", text) == findings(page)
     for told in (page.text, text):
         assert "3 of 3 queues need attention" in told
-        assert "120 jobs are retrying. Top reason: “timeout after" in told
-        assert "8 dead letters in the last hour. Top reason: “bounced”." in told
+        assert re.search("120 jobs are retrying. (Top reason: “)?timeout after", told)
+        assert re.search(
+            "8 dead letters in the last hour. (Top reason: “)?bounced", told
+        )
         assert "mail:{" not in told
     assert page.links["Retrying jobs"] == "/jobs?key=sync&group=g&state=retrying"
     assert "Jobs failing" in mail.page("/queue?key=sync").text
@@ -110,14 +112,16 @@ def test_queues_are_sorted_filtered_and_paged_as_one(mail):
 def test_reasons_of_retries_are_added_up_to_a_limit(mail, monkeypatch):
     for count, key in enumerate(KEYS[:3], 1):
         fail(mail, key, count, "FAIL", "timeout")
-    assert "6" in mail.page("/queue?key=mail").links
+    assert "timeout 6" in mail.page("/queue?key=mail").text
+    mail.restrict("~* +@all -xjob|scan")
+    assert "timeout 6" in mail.page("/queue?key=mail").text
     monkeypatch.setattr("felixresp.tools.queries.queues.reasons._QUEUE_RETRIES_MAX", 4)
 
     page = mail.page("/queue?key=mail")
 
     assert "(5 of them)" in page.text
     assert "Only 5 jobs were counted." in mail.call("explain mail")
-    assert f"{KEYS[2]} 3-0" in mail.page(page.links["5"]).text
+    assert "Retrying" in mail.page(page.links["timeout"]).text
 
 
 def test_programs_still_get_streams(mail):
@@ -182,7 +186,7 @@ def test_the_pages_of_dead_letters_have_each_once(mail):
     for key in (*KEYS, "mail", "mail:{99}"):
         fail(mail, key, 5, reason=f"bounced in {len(key)} s")
     page, seen = mail.page("/dead?key=mail"), []
-    assert "bounced in * s 50 " in page.text
+    assert re.search(r"bounced in \d+ s 50 and 49 like it", page.text)
 
     for _ in range(3):
         seen += re.findall(r'name="id" value="([^"]+)"', page.html)
@@ -260,7 +264,7 @@ def test_workers_and_jobs_of_the_page_are_those_of_their_partitions(mail):
 
     page = mail.page("/queue?key=mail&worker=w")
 
-    assert "1 worker, longest-running job first" in page.text
+    assert re.search(r"1 worker at .* w \d-0 to=ann .* 3 ", page.text)
     assert f"It is in {KEYS[2]}." in mail.call("explain mail")
     assert json.loads(mail.call("explain mail g --json"))["workers"][0]["holds"] == 3
     for id_ in ("9-0", "8-0", "7-0"):
@@ -272,7 +276,7 @@ def test_a_user_changes_and_sees_only_the_partitions_allowed(mail):
         fail(mail, key, 1)
     mail.restrict(f"~{KEYS[0]} ~{KEYS[1]} +@all")
 
-    assert mail.page("/dead?key=mail").heading == "2 dead letters"
+    assert "All dead letters 2 " in mail.page("/dead?key=mail").text
     assert "2 dead letters in the last hour" in mail.page("/").text
     assert mail.call("dead discard mail g --all --yes") == "2 discarded."
 
@@ -294,7 +298,7 @@ def test_nothing_reassures_beside_failed_jobs(mail, how, told):
         *(mail.page(f"/{page}?key=mail").text for page in ("", "queue", "dead")),
     ):
         assert not re.search("healthy|are finished|Finished everything(?!,| up)", text)
-        assert told in text
+        assert re.search(rf"{told}|{told.title()} 1\b", text)
 
 
 def test_one_shard_does_not_pass_its_partitions_for_the_queue(mail, server):

@@ -27,13 +27,17 @@ def ticket(tools):
 def test_scheduled_jobs_are_counted_and_listed(tools, ticket):
     told = f"12 scheduled jobs; next due at {DUE}, in "
 
-    for text in (tools.call("queues"), tools.page("/").text):
+    overview, queues = tools.page("/"), tools.call("queues")
+    for text in (queues, overview.text):
         assert "1 queue is healthy" in text
-        assert told in text
-    page = tools.page("/queue?key=s")
-    for text in (tools.call("explain s"), page.text):
-        assert told in text
-        assert text.count(f"job={SHOWN} due={DUE_MS}") == 10
+    assert told in queues
+    assert len(tools.page(overview.links["12 scheduled in s"]).entries) == 12
+
+    page, explained = tools.page("/queue?key=s"), tools.call("explain s")
+    assert told in explained
+    assert f"Next due {DUE}, in " in page.text
+    for text, rows in ((explained, 10), (page.text, 12)):
+        assert text.count(f"job={SHOWN} due={DUE_MS}") == rows
         assert "Due field due Unique field u" in text
     assert "i" not in page.tags
     assert state_on(tools.page(page.links[ticket])) == "Scheduled"
@@ -68,7 +72,7 @@ def test_cron_schedules_are_listed(tools):
 
     page = tools.page("/queue?key=s")
     for text in (tools.call("explain s"), page.text):
-        assert "1 cron schedule; next due at " in text
+        assert re.search("1 cron schedule(; next due at | Name )", text)
         for part in (SHOWN, "0 0 29 2 * Europe/Berlin", "-02-28 23:00:00", "job=leap"):
             assert part in text
     assert "i" not in page.tags
@@ -79,12 +83,18 @@ def test_a_user_without_the_new_commands_sees_the_counts(tools, ticket):
     tools.ask("XCRON SET s leap '0 0 29 2 *' FIELDS job leap")
     tools.restrict("~* +@consume +xrange")
 
-    for text in (tools.call("explain s"), tools.page("/queue?key=s").text):
-        assert "12 scheduled jobs and 1 cron schedule" in text
-        assert "+xschedule|list +xcron|list" in text
-        assert "job=" not in text
+    explained = tools.call("explain s")
+    assert "12 scheduled jobs and 1 cron schedule" in explained
+    assert "+xschedule|list +xcron|list" in explained
+    assert "job=" not in explained
+    assert "1 cron schedule To list them" in tools.page("/queue?key=s").text
     assert DUE in tools.call(f"explain s g {ticket}")
     assert DUE in tools.page(f"/entry?key=s&group=g&id={ticket}").text
+    tools.restrict("~* +@consume +xrange -xjob|scan")
+    page = tools.page("/queue?key=s").text
+    for part in ("Scheduled 12", "+xschedule|list", "+xcron|list"):
+        assert part in page
+    assert "job=" not in page
 
 
 def test_an_entry_names_the_one_that_it_waits_behind(tools):
@@ -96,8 +106,10 @@ def test_an_entry_names_the_one_that_it_waits_behind(tools):
         assert f"waits behind 1-0, of the same key “{SHOWN}”." in text
     assert state_on(tools.page(page.links["Show that job"])) == "Running"
     assert json.loads(tools.call("explain s g 2-0 --json"))["story"]["behind"] == "1-0"
-    for text in everywhere(tools):
+    *texts, overview = everywhere(tools)
+    for text in texts:
         assert "waiting jobs is at its limit. Each key gets 1 per 1 h." in text
+    assert "s all keys at their limit" in overview
     found = tools.metrics()
     assert found["group_blocked_keys g s"] == found["group_blocked_by g keys s"] == 1
     assert found["group_deliverable_entries g s"] == 0
@@ -106,7 +118,7 @@ def test_an_entry_names_the_one_that_it_waits_behind(tools):
 
 
 def everywhere(tools, status=0):
-    pages = [tools.page(path).text for path in ("/", "/queue?key=s")]
+    pages = [tools.page(path).text for path in ("/queue?key=s", "/")]
     return [tools.call("queues", status), tools.call("explain s"), *pages]
 
 
@@ -114,8 +126,10 @@ def test_a_rate_and_expired_entries_are_shown(tools):
     tools.ask(CREATE, "XGROUP CONFIG SET s g rate '1 500000' max-age-ms 3600000")
     tools.ask("XADD s 1-0 f old", "XADD s * f v", "XADD s * f v", "XPOLL s g w")
 
-    for text in everywhere(tools):
+    *texts, overview = everywhere(tools)
+    for text in texts:
         assert "is at its rate limit of 1 per 500 s. 1 job expired" in text
+    assert "s at its rate limit, 1 expired" in overview
     assert "Rate 1 per 500 s Max age 1 h" in tools.page("/queue?key=s").text
     found = tools.metrics()
     assert found["group_rate_limit_per_second g rate s"] == 1 / 500
@@ -140,10 +154,10 @@ def test_what_holds_a_stream_and_a_full_backlog_are_shown(tools):
     tools.ask(CREATE, "XCFGSET s RETENTION QUEUE MAX-BACKLOG 1", "XADD s 7000-0 f v")
     tools.ask("XPOLL s g w", "XNACK s g FATAL IDS 1 7000-0", "XADD s * f v")
 
-    queues, explain, overview, page = everywhere(tools, status=3)
-    for text in (queues, explain, overview, page):
+    *texts, overview = everywhere(tools, status=3)
+    assert "s backlog full" in overview
+    for text in texts:
         assert "The backlog is at its limit of 1, so XADD is refused." in text
-    for text in (queues, explain, page):
         assert "stays in the stream: g has entry 7000-0 as a dead letter." in text
     found = tools.metrics()
     assert found["stream_held_entry_timestamp_seconds g dead s"] == 7

@@ -1,5 +1,7 @@
 """Jobs that run too long or keep failing, dead workers, and queues without a group."""
 
+import re
+
 import pytest
 
 from felixresp.commands.context import Unfinished
@@ -170,12 +172,17 @@ def test_a_pattern_is_listed_shown_and_redriven(tools):
 
     listed = tools.call("dead list mail --reason-contains mail.py")
     page = tools.page("/dead?key=mail&group=workers&contains=mail.py")
-    for text in (listed, page.text, tools.call("queues", 3), tools.page("/").text):
+    for text in (listed, tools.call("queues", 3)):
         assert "OSError: request * timed out" in text
         assert "Traceback" not in text
+    for text in (page.text, tools.page("/").text):
+        assert re.search(r"OSError: request a\df timed out", text)
+        assert not re.search(r"Traceback|\*", text)
     for text in (listed, page.text):
         assert "OSError: request a2f timed out" in text
-        assert 'send("ann")' in text
+    assert 'send("ann")' in listed
+    assert "timed out 3 and 2 like it" in page.text
+    assert page.calls == ['send("ann")'] * 3
     assert "0 dead letters" in tools.call("dead list mail --reason-contains other.py")
     shown = r'line 9, in send post("<b>\x1b[2J") OSError: request a2f'
     assert shown in tools.call("dead show mail workers 2-0")
@@ -196,9 +203,9 @@ def test_jobs_in_backoff_are_shown_with_their_exception(tools):
     for text in (tools.call("queues", 3), tools.page("/").text):
         assert "Jobs failing" in text
         assert "3 jobs are retrying. Job 1-0 has been failing since" in text
-        assert "Its last reason: “KeyError: 7”." in text
-    for text in (tools.call("explain mail"), tools.page("/queue?key=mail").text):
-        assert "OSError: request * timed out" in text
+        assert re.search(r"\d\. (Its last reason: “)?KeyError: 7", text)
+    assert "OSError: request * timed out" in tools.call("explain mail")
+    assert "timed out 2 and 1 like it" in tools.page("/queue?key=mail").text
     assert tools.metrics()["group_failing_since_timestamp_seconds workers mail"] > 0
 
     tools.restrict("~* +xoverview")

@@ -60,7 +60,7 @@ def test_a_name_comes_before_text_and_text_needs_its_flag(redis, reader, find, n
     assert "<i>" not in page.html
 
 
-@pytest.mark.parametrize("id_", ["17", job_id_at(1_798_000_000_000)])
+@pytest.mark.parametrize("id_", ["17", job_id_at(1_798_000_000_000)], ids=["17", "own"])
 def test_a_child_named_after_its_parent_does_not_hide_it(redis, reader, find, id_):
     redis.xadd("mail", {"task": "child", "once": id_})
     redis.xadd("orders", {"task": "parent", "id": id_})

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from html import unescape
 from html.parser import HTMLParser
 from types import CodeType, TracebackType
 from typing import Self
@@ -52,11 +54,28 @@ class Answer(HTMLParser):
         """With single spaces, and with hyphens for dashes."""
         return " ".join(" ".join(self._said).split()).replace("\u2013", "-")
 
+    @property
+    def calls(self) -> list[str]:
+        """The rows of the list of jobs, as ``send("ann")``."""
+        rows = (re.sub("<[^>]*>", "", "{}({})".format(*row)) for row in self._rows())
+        return list(map(unescape, rows))
+
+    @property
+    def entries(self) -> list[str]:
+        """The entry IDs that the rows of the list of jobs link to."""
+        return re.findall(r"[?;]id=(\d+-\d+)", "".join(row[0] for row in self._rows()))
+
+    def _rows(self) -> list[tuple[str, str]]:
+        row = r'class="name"><div class="call">(.*?) <code class="cut">(.*?)</code>'
+        return re.findall(row, self.html)
+
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         told = {name: value or "" for name, value in attrs}
         self.tags.add(tag)
         if tag == "a":
             self._link = told["href"]
+            if "aria-label" in told:
+                self.links.setdefault(told["aria-label"], self._link)
         elif tag == "form":
             self._action, self._fields = told.get("action", ""), []
             path = urlsplit(self._action).path.rpartition("/")[2]

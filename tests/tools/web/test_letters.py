@@ -99,7 +99,7 @@ def test_chosen_ones_are_put_back_and_no_other(
     done = reader.send(question.forms["do"])
     assert "2 queued for retry." in done.text
     assert left(redis) == 28
-    assert ids[0] not in done.links
+    assert ids[0] not in done.entries
     again = reader.send(question.forms["do"])
     assert "0 queued for retry. 2 were no longer dead." in again.text
 
@@ -224,7 +224,7 @@ def test_an_age_is_fixed_when_the_page_is_made(
     ids: Sequence[str],  # noqa: ARG001
 ) -> None:
     page = reader.get(f"{PAGE}&age=15min")
-    assert "All reasons 30" in page.text
+    assert "All matching dead letters 30" in page.text
     assert "No dead letters match." in reader.get(f"{PAGE}&age=before-1h").text
 
     question = choose(page, reader, "discard")
@@ -256,5 +256,5 @@ def test_numbers_are_true_with_more_reasons_than_the_server_tells(
     monkeypatch.setattr(letter_list, "REASONS_MAX", 2)
     monkeypatch.setattr("felixresp.tools.queries.queues.reasons.REASONS_MAX", 2)
 
-    assert "All reasons 30 " in reader.get(PAGE).text
-    assert "All reasons 29+ " in reader.get(f"{PAGE}&cause=consumer").text
+    assert "All dead letters 30 " in reader.get(PAGE).text
+    assert "All matching dead letters 29+ " in reader.get(f"{PAGE}&cause=consumer").text

@@ -28,10 +28,7 @@ def test_what_needs_a_look_is_told_with_the_button_that_helps(
     found = reader.get("/")
 
     assert "2 of 3 queues need attention" in found.text
-    assert (
-        "2 dead letters in the last hour. Top reason: “tax id is not valid”."
-        in found.text
-    )
+    assert "2 dead letters in the last hour. tax id is not valid" in found.text
     assert "2 dead letters" in reader.get(found.links["Dead letters"]).text
     assert "Resume senders?" in reader.get(found.links["Resume…"]).text
 

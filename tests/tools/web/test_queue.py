@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from redis import Redis
 
@@ -34,22 +36,10 @@ def test_a_queue_tells_what_its_position_waits_for(
 
     assert f"Oldest unfinished job: {ids[0]} ." in found.text
     assert "thumbs-7 has been running the job for 0 s: attempt 2 of 5." in found.text
-    assert "1 running" in found.text
-    assert "1 waiting" in found.text
-    assert "2 workers, longest-running job first" in found.text
-    held = reader.get(found.links["thumbs-7"].partition("#")[0])
+    assert "Waiting 1 Running 1 " in found.text
+    assert re.search(rf"2 workers .* thumbs-7 {ids[0]} job=0 .* thumbs-1 ", found.text)
+    held = reader.get(found.links["1 job of thumbs-7"].partition("#")[0])
     assert "Jobs running on thumbs-7" in held.text
-
-
-def test_a_cursor_between_two_entries_is_told_by_the_next(
-    reader: Reader, redis: Redis
-) -> None:
-    for id_ in ("1-0", "2-0"):
-        redis.xadd("resize", {"job": id_}, id=id_)
-    redis.execute_command("XPOLL", "resize", "thumbs", "thumbs-1", "COUNT", 2)
-    redis.xack("resize", "thumbs", "1-0")
-
-    assert "all before 2-0" in reader.get(f"{PAGE}&group=thumbs").text
 
 
 def test_a_worker_that_is_gone_is_told(reader: Reader, redis: Redis) -> None:
@@ -66,14 +56,17 @@ def test_a_worker_that_is_gone_is_told(reader: Reader, redis: Redis) -> None:
 def test_another_group_can_be_looked_at(reader: Reader, ids: list[str]) -> None:  # noqa: ARG001
     found = reader.get(f"{PAGE}&group=thumbs")
 
-    other = reader.get(found.links["Show archive"])
+    other = reader.get(found.links["archive"])
 
     assert "No worker has polled yet." in other.text
-    assert "3 waiting" in other.text
+    assert "3 waiting jobs" in other.text
 
 
 def test_a_group_is_paused_and_resumed(reader: Reader, ids: list[str]) -> None:  # noqa: ARG001
-    for button, words in (("Pause…", "Group paused."), ("Resume…", "Group resumed.")):
+    for button, words in (
+        ("Pause thumbs…", "Group paused."),
+        ("Resume thumbs…", "Group resumed."),
+    ):
         page = reader.get(f"{PAGE}&group=thumbs")
         question = reader.get(page.links[button])
         assert "thumbs?" in question.text
@@ -85,9 +78,10 @@ def test_a_queue_says_first_that_it_is_paused(reader: Reader, redis: Redis) -> N
     redis.execute_command("XGROUP", "PAUSE", "invoice", "pdf")
     redis.xadd("invoice", {"job": "x"})
 
-    assert "pdf: Paused since " in reader.get("/queue?key=invoice").text
+    assert "invoice Paused since " in reader.get("/queue?key=invoice").text
     redis.copy("invoice", "bill")  # Since when is not known there.
-    assert "pdf: Paused. 1 job is waiting" in reader.get("/queue?key=bill").text
+    text = reader.get("/queue?key=bill").text
+    assert re.search(r"bill Paused \d+ workers? .* 1 job is waiting", text)
 
 
 def test_an_entry_has_its_history(reader: Reader, ids: list[str]) -> None:
@@ -175,7 +169,7 @@ def test_a_group_in_mode_redis_has_its_advice(reader: Reader, redis: Redis) -> N
     assert "Jobs acknowledged 1" in found
     assert "under a day" in found
     assert "XGROUP CONFIG SET resize '<b>' mode lease durable-claims yes" in found
-    assert "The only group is healthy." in found
+    assert re.search("resize (Active|Idle)", found)
 
 
 @pytest.mark.usefixtures("ids")

@@ -83,7 +83,7 @@ class Survey:
 class Summary(Survey):
     """The jobs by task and pattern. A group is counted fully or not at all."""
 
-    options = ("SUMMARY",)
+    options: Sequence[Arg] = ("SUMMARY",)
 
     def __init__(
         self,

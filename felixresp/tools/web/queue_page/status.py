@@ -48,7 +48,7 @@ _STATE_OF_FINDING = {
 
 class Tab(NamedTuple):
     state: str
-    count: int | None  # None if the server does not tell.
+    jobs: int | None  # None if the server does not tell.
     note: str
 
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from felixresp.text.escaping import reason_line
 from felixresp.text.formatting import number
-from felixresp.tools.display.diagnosis import sentence
+from felixresp.tools.display.diagnosis import sentence, side_notes
 from felixresp.tools.display.explanations import pattern_line
 from felixresp.tools.display.problems import Problem
 from felixresp.tools.queries.details import Reason
@@ -17,17 +17,17 @@ class Shown(NamedTuple):
     problem: Problem
     sentence: str
     cause: Reason | None  # The failure behind the state, unless a named task has it.
+    notes: str  # They follow the errors, which are not about them.
 
 
 def shown(problem: Problem, cause: Reason, now: int) -> Shown:
-    one = problem.finding
-    if not cause.reason:
-        return Shown(problem, one.sentence, None)
-    if not problem.tells(pattern_line(cause)):
-        return Shown(problem, one.sentence, cause)
-    # The task also says more than one of its jobs that keeps failing.
-    text = sentence(one.stream, replace(one.group, failing_id=b""), now)
-    return Shown(problem, text, None)
+    one, text = problem.finding, problem.finding.sentence
+    is_told = bool(cause.reason) and problem.tells(pattern_line(cause))
+    if is_told:  # The task also says more than one of its jobs that keeps failing.
+        text = sentence(one.stream, replace(one.group, failing_id=b""), now)
+    lead = text.removesuffix(side_notes(one.stream, one.group))
+    error = cause if cause.reason and not is_told else None
+    return Shown(problem, lead.strip(), error, text.removeprefix(lead))
 
 
 def example(row: Reason) -> str:
