@@ -30,7 +30,7 @@ def test_each_state_has_its_list(reader, mail):
         assert id_ in entry.text
         assert entry.links.get("Run now…") == page.links.get("Run now…")
         assert entry.links.get("Cancel…") == page.links.get("Cancel…")
-        rows = page.text.partition("Listed at")[0]
+        rows = page.text.partition("Actions")[2].partition("Listed at")[0]
         assert ("OSError: down" in rows) == (state == "retrying")
         assert ("Run now…" in page.links) == (state in ("retrying", "scheduled"))
         assert "Cancel…" in page.links

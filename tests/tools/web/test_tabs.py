@@ -1,6 +1,7 @@
 """A queue is one page: its tabs, what it opens with, its refresh, and its limits."""
 
 import re
+from functools import partial
 from html import unescape
 from urllib.parse import urlencode
 
@@ -9,8 +10,9 @@ from redis import Redis
 
 from felixresp.job_format import HISTORY_NAME, side_key_bytes
 from felixresp.tools.web import backend
-from felixresp.tools.web.queue_page import listing
+from felixresp.tools.web.queue_page import job_list, letter_list, listing
 from tests.support.server_process import HOST
+from tests.support.waiting import until
 from tests.tools.web.jobs import bury
 
 HOUR_MS = 3_600_000
@@ -47,6 +49,12 @@ def tabs(page):
     counts = {state: re.findall(r"<b[^>]*>(\d+)", rest) for state, _, rest in found}
     current = [state for state, is_open, _ in found if is_open]
     return {state: int(n[0]) if n else None for state, n in counts.items()}, *current
+
+
+def has_passed(redis, time):
+    """Whether the server's clock is two milliseconds further."""
+    seconds, micros = time
+    return redis.time() > divmod(seconds * 10**6 + micros + 2000, 10**6)
 
 
 def sign_in(reader, redis, *rules):
@@ -170,14 +178,16 @@ def test_of_many_jobs_a_sample_is_counted_but_all_can_be_chosen(
     reader, redis, monkeypatch, state
 ):
     monkeypatch.setattr(listing, "COUNTED_MAX", 5)
-    monkeypatch.setattr(listing, "SAMPLE", 2)
+    for module in (job_list, letter_list):
+        monkeypatch.setattr(module, "SAMPLE", 2)
     for number in range(6):
         retrying(redis, number)
         add(redis, number, "FATAL", "REASON", "OSError: down")
+        until(partial(has_passed, redis, redis.time()))  # For a time of its own.
 
     page = reader.get(reader.get(PAGE).links[state])
 
-    for part in ("OSError: down 2+", "Counted 2 so far", "selected All 6 "):
+    for part in ("OSError: down 2+", "selected All 6 "):
         assert part in page.text
     assert "OSError: down 6 " in reader.get(page.links["Count all"]).text
     assert "All 6 that match" in reader.get(page.links["OSError: down"]).text
@@ -260,3 +270,15 @@ def test_the_overview_has_a_row_for_each_of_the_worst_groups(reader, redis):
     assert page.html.count('<tr class="group">') == 5
     assert "events › billing" in page.links  # noqa: RUF001
     assert "group=billing" in page.links["1 dead in events"]
+
+
+@pytest.mark.usefixtures("mail")
+def test_a_failing_task_is_named_with_its_last_error(reader, redis):
+    failure = "FAIL", "DELAY", HOUR_MS, "REASON", "OSError: <i>no</i> host 7"
+    add(redis, "ann", *failure, task="<u>send</u>")
+
+    page = reader.get(f"{PAGE}&tab=waiting")
+
+    said = r"<u>send</u> has been failing since [\d :-]+: OSError: <i>no</i> host 7"
+    assert re.search(said, page.text)
+    assert not {"i", "u"} & page.tags

@@ -19,13 +19,14 @@ from felixresp.tools.queries.changing import APPLIES
 from felixresp.tools.queries.history import read_history
 from felixresp.tools.queries.jobs import SUCCEEDED
 from felixresp.tools.web.links import Value
-from felixresp.tools.web.queue_page.listing import Listing, is_sampled, read_sample
+from felixresp.tools.web.queue_page.listing import Listing, is_sampled
 from felixresp.tools.web.queue_view import QueueView
 from felixresp.tools.web.visit import Message, Visit
 
 ROWS = 50
 SEARCH_S = 2.0  # Then the page shows what it has, and offers to search on.
 COUNT_S = 1.0  # The same for the counts by task and reason.
+SAMPLE = 1000
 _GROUPS_SHOWN = 30
 _UNFINISHED = "waiting", "scheduled", "running", "retrying", "suspended"
 # The server counts cancelling jobs as running.
@@ -136,11 +137,20 @@ async def _summary(
     try:
         if filter_ or visit.text("count") or not is_sampled(queue, state):
             return await _count(visit, queue, state, Filter(filter_.text))
-        return await read_sample(visit, queue, state)
+        return await _sample(visit, queue, state)
     except ReplyError as error:
         if not is_too_old(error):
             raise
         return None
+
+
+async def _sample(visit: Visit, queue: QueueView, state: str) -> Summary:
+    """Count the first jobs by task and reason."""
+    summary = Summary(queue.keys, queue.group, [state], Filter())
+    summary.options = *summary.options, "COUNT", SAMPLE
+    while summary.count < SAMPLE and not summary.is_done:
+        await visit.session.server.run(summary.step())
+    return summary
 
 
 async def _count(

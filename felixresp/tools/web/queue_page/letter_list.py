@@ -12,9 +12,9 @@ from felixresp.clock import seconds
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason
 from felixresp.tools.queries.queues import ask_each, read_rows
-from felixresp.tools.queries.queues.letters import START
+from felixresp.tools.queries.queues.letters import START, LetterScan
 from felixresp.tools.queries.queues.lookup import QueueGroup
-from felixresp.tools.queries.queues.reasons import count_letters, merge_reasons
+from felixresp.tools.queries.queues.reasons import count_letters
 from felixresp.tools.web.dead_letters.filter_form import (
     AGES,
     CAUSES,
@@ -23,10 +23,11 @@ from felixresp.tools.web.dead_letters.filter_form import (
     read_filter,
 )
 from felixresp.tools.web.dead_letters.search import ROWS, Search
-from felixresp.tools.web.queue_page.listing import Listing, is_sampled, read_sample
+from felixresp.tools.web.queue_page.listing import Listing, is_sampled
 from felixresp.tools.web.queue_view import QueueView
 from felixresp.tools.web.visit import Visit
 
+SAMPLE = 100
 _REASONS_SHOWN = 20
 COUNT_S = 10.0  # Then the page lists the letters without the counts by reason.
 
@@ -106,7 +107,7 @@ async def _find(
         total = queue.counts["dead"]
         reasons = await _reasons(visit, target, filter_.before(now), total)
     else:
-        reasons = await _sampled_reasons(visit, queue)
+        reasons = await _sampled_reasons(visit, target)
     all_ = filter_.reads_entries and not start
     search = Search(target, filter_.before(now), start or START, all_=all_)
     found = _PageState(reasons, search)
@@ -114,12 +115,14 @@ async def _find(
     return found
 
 
-async def _sampled_reasons(visit: Visit, queue: QueueView) -> Reasons:
-    rows: Sequence[Reason] = ()
-    with suppress(
-        ReplyError
-    ):  # XDLQ, which lists the letters, has its own permissions.
-        rows = merge_reasons((await read_sample(visit, queue, "dead")).groups)
+async def _sampled_reasons(visit: Visit, target: QueueGroup) -> Reasons:
+    """Count the newest dead letters by pattern."""
+    run, keys, group = visit.session.server.run, target.group_keys, target.group
+    scan, newest = LetterScan(keys, group, Filter()), list[Letter]()
+    while len(newest) < SAMPLE and not scan.is_done:
+        newest += await run(scan.step(SAMPLE))
+    since_ms = min((letter.dead_at for letter in newest[:SAMPLE]), default=0)
+    rows = await run(count_letters(keys, group, "SINCE", since_ms))
     return Reasons(rows, is_whole=False, is_sample=True)
 
 

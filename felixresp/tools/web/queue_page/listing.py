@@ -15,7 +15,7 @@ from felixresp.tools.web.visit import Visit
 
 # A page counts up to COUNTED_MAX jobs by task and reason. Of more it counts a sample,
 # unless it is asked for all, so that its time does not grow with the queue.
-COUNTED_MAX, SAMPLE = 20_000, 1000
+COUNTED_MAX = 20_000
 _REASONS = 10
 
 
@@ -31,15 +31,6 @@ class Listing:
 
 def is_sampled(queue: QueueView, state: str) -> bool:
     return queue.counts[state] > COUNTED_MAX
-
-
-async def read_sample(visit: Visit, queue: QueueView, state: str) -> Summary:
-    """Count the first jobs by task and reason. Raises ReplyError."""
-    summary = Summary(queue.keys, queue.group, [state], Filter())
-    summary.options = *summary.options, "COUNT", SAMPLE
-    while summary.count < SAMPLE and not summary.is_done:
-        await visit.session.server.run(summary.step())
-    return summary
 
 
 async def refused_listing(
