@@ -238,10 +238,10 @@ def finished_part(position: Position, now: int) -> str:
         return "everything"
     if position.cursor == b"0-0":
         return "nothing yet"
-    return f"everything {up_to(position.cursor, now)}"
+    return f"everything {_up_to(position.cursor, now)}"
 
 
-def up_to(cursor: bytes, now: int) -> str:
+def _up_to(cursor: bytes, now: int) -> str:
     """Describe the entries up to a cursor. It may be the next entry's ID less one,
     whose sequence number means nothing to people."""
     ms, _, sequence = cursor.partition(b"-")

@@ -39,16 +39,12 @@ class Problem:
                 break
         return list(by_reason.values())
 
-    def tells(self, cause: str) -> bool:
-        """Whether a named task has this reason."""
-        return any(_has_reason(task, cause) for task in self.named_tasks)
-
     def with_cause(self, cause: str, now: int) -> Problem:
         """Add the reason behind the group's state, unless a named task has it."""
         if not cause:
             return self
         one = self.finding
-        if self.tells(cause):
+        if any(has_reason(task, cause) for task in self.named_tasks):
             # The task also says more than one of its jobs that keeps failing.
             text = sentence(one.stream, replace(one.group, failing_id=b""), now)
         else:
@@ -56,7 +52,7 @@ class Problem:
         return replace(self, finding=replace(one, sentence=text))
 
 
-def _has_reason(task: TaskRow, reason: str) -> bool:
+def has_reason(task: TaskRow, reason: str) -> bool:
     """Whether the reason fits the task's pattern, which may have been cut."""
     pattern = task_reason(task).removesuffix("…").replace("[", "[[]")
     return fnmatchcase(reason, f"{pattern}*")

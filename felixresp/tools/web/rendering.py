@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -16,8 +16,6 @@ from felixresp.tools.display import (
     explanations,
     jobs,
     lease_advice,
-    remedies,
-    scheduling,
     steps,
     task_stats,
 )
@@ -25,7 +23,6 @@ from felixresp.tools.display.hints import hint, redis_hint
 from felixresp.tools.display.history import history_note
 from felixresp.tools.display.lists import element_line
 from felixresp.tools.display.matches import HOW_STORED, match_of
-from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.steps import GROUP
 from felixresp.tools.queries.text_replies import as_bytes
 from felixresp.tools.web.links import in_url, link, name_in_url, tab_link
@@ -48,76 +45,11 @@ class Rendering:
             trim_blocks=True,
             lstrip_blocks=True,
         )
-        self._templates.filters |= {
-            "age": formatting.age,
-            "brief": escaping.printable_value,
-            "bytes": as_bytes,
-            "clock": _clock,
-            "content": jobs.content,
-            "due": formatting.due,
-            "duration": timeline.duration,
-            "example": findings.example,
-            "others_like": findings.others_like,
-            "id_time": explanations.entry_time,
-            "up_to": explanations.up_to,
-            "in_url": in_url,
-            "iso": _iso,
-            "marked": job_rows.marked,
-            "minute": lambda ms: _clock(ms)[:5],
-            "timestamp": formatting.timestamp,
-            "number": formatting.number,
-            "pattern": explanations.pattern_line,
-            "reason": escaping.reason_line,
-            "progress": jobs.progress,
-            "rate": formatting.rate,
-            "text": escaping.printable,
-            "url_name": name_in_url,
-            "value": read_value,
-        }
-        self._templates.globals |= {
-            "databases": databases,
-            "counted": formatting.counted,
-            "hint": hint,
-            "redis_hint": redis_hint,
+        self._templates.filters |= _FILTERS
+        self._templates.globals |= _GLOBALS | {
             "link": lambda route, /, **values: link(root, route, values),
-            "badge": diagnosis.badge,
-            "badge_sign": signs.badge_sign,
-            "job_sign": signs.job_sign,
-            "call_of": job_rows.call_of,
-            "job_detail": job_rows.detail,
-            "job_when": job_rows.when,
-            "group_badge": diagnosis.group_badge,
-            "element_line": element_line,
-            "list_finding": diagnosis.list_finding,
-            "limit_notes": scheduling.limit_notes,
-            "stream_badge": diagnosis.stream_badge,
-            "history_note": history_note,
-            "how_stored": HOW_STORED,
-            "back_value": back_value,
-            "match_of": match_of,
-            "spark": spark,
-            "tab_link": partial(tab_link, root),
-            "group_counts": queue_rows.group_counts,
-            "queue_counts": queue_rows.queue_counts,
-            "queue_notes": queue_rows.queue_notes,
-            "outcomes": outcomes,
-            "run_times": run_times,
-            "tasks": task_stats,
-            "stream_notes": scheduling.stream_notes,
-            "sentence": diagnosis.sentence,
-            "remedies": remedies.remedies,
-            "jitter": remedies.jitter,
-            "joint_death": explanations.joint_death,
-            "lease_title": lease_advice.lease_title,
-            "lease_figures": lease_advice.lease_figures,
-            "lease_sentences": lease_advice.lease_sentences,
-            "lease_commands": lease_advice.lease_commands,
-            "child_of": steps.child_of,
-            "join_summary": steps.join_summary,
-            "wait_end": steps.wait_end,
-            "task_group": GROUP,
-            "task_call": task_call,
             "server": server,
+            "tab_link": partial(tab_link, root),
         }
 
     def render(self, template: str, context: Mapping[str, object]) -> str:
@@ -131,3 +63,63 @@ def _clock(ms: int) -> str:
 
 def _iso(ms: int) -> str:
     return datetime.fromtimestamp(ms // 1000, UTC).isoformat()
+
+
+_FILTERS: dict[str, Callable[..., object]] = {
+    "age": formatting.age,
+    "brief": escaping.printable_value,
+    "bytes": as_bytes,
+    "clock": _clock,
+    "content": jobs.content,
+    "due": formatting.due,
+    "duration": timeline.duration,
+    "example": findings.example,
+    "id_time": explanations.entry_time,
+    "in_url": in_url,
+    "iso": _iso,
+    "marked": job_rows.marked,
+    "minute": lambda ms: _clock(ms)[:5],
+    "number": formatting.number,
+    "others_like": findings.others_like,
+    "rate": formatting.rate,
+    "reason": escaping.reason_line,
+    "text": escaping.printable,
+    "timestamp": formatting.timestamp,
+    "url_name": name_in_url,
+    "value": read_value,
+}
+_GLOBALS: dict[str, object] = {
+    "back_value": back_value,
+    "badge": diagnosis.badge,
+    "badge_sign": signs.badge_sign,
+    "call_of": job_rows.call_of,
+    "child_of": steps.child_of,
+    "counted": formatting.counted,
+    "databases": databases,
+    "element_line": element_line,
+    "group_badge": diagnosis.group_badge,
+    "group_counts": queue_rows.group_counts,
+    "hint": hint,
+    "history_note": history_note,
+    "how_stored": HOW_STORED,
+    "job_detail": job_rows.detail,
+    "job_sign": signs.job_sign,
+    "job_when": job_rows.when,
+    "join_summary": steps.join_summary,
+    "lease_commands": lease_advice.lease_commands,
+    "lease_figures": lease_advice.lease_figures,
+    "lease_sentences": lease_advice.lease_sentences,
+    "lease_title": lease_advice.lease_title,
+    "list_finding": diagnosis.list_finding,
+    "match_of": match_of,
+    "outcomes": outcomes,
+    "queue_counts": queue_rows.queue_counts,
+    "queue_notes": queue_rows.queue_notes,
+    "redis_hint": redis_hint,
+    "run_times": run_times,
+    "spark": spark,
+    "stream_badge": diagnosis.stream_badge,
+    "task_group": GROUP,
+    "tasks": task_stats,
+    "wait_end": steps.wait_end,
+}

@@ -114,7 +114,7 @@ def test_a_filter_changes_what_it_lists(call, reader, dead, way, case):
         reader.send(asked.forms["do"])
         found = re.findall("Found in (.*?) Retry…", page.text)
         listing = " ".join((*page.entries, *page.calls, *found))
-        question = asked.text
+        question = asked.text.replace('send "', 'send("')
     assert [id_ for id_ in ALL if id_ in listing.split()] == expected
     assert [id_ for id_ in ALL if id_ not in dead()] == expected
     assert listing.count(mark) == len(expected)

@@ -63,7 +63,8 @@ def test_a_page_names_the_failing_task(tools, path):
 def test_the_front_page_says_a_failure_once(tools):
     page = tools.page("/")
 
-    said = rf"3 dead letters in the last hour.* {NAME} has been {SINCE.lower()}: OSError: <i>"
+    task = f"{NAME} has been {SINCE.lower()}"
+    said = f"3 dead letters in the last hour.* {task}: OSError: <i>"
     assert re.search(said, page.text)
     assert (page.text.count("OSError"), page.text.count(NAME)) == (1, 1)
     assert "4 of 4 attempts failed" in tools.page(page.links[NAME]).text

@@ -12,7 +12,15 @@ from selenium.webdriver.support.wait import WebDriverWait
 
 from tests.support.server_process import HOST, ServerProcess
 from tests.tools.jobs.joins import suspended_parent
-from tests.tools.web.chromium import DESK, PHONE, chromium, complaints, hosts, show_as
+from tests.tools.web.chromium import (
+    DESK,
+    LEAN,
+    PHONE,
+    chromium,
+    complaints,
+    hosts,
+    show_as,
+)
 from tests.tools.web.jobs import bury
 from tests.tools.web.process import pages
 
@@ -22,13 +30,14 @@ LIMIT_S = 60
 _LOOKS = """
 const style = getComputedStyle(document.body), page = document.documentElement
 return [page.scrollWidth, style.backgroundColor, style.color]"""
-# Even without a window, Chromium renders its own toolbar and keeps old pages alive.
-_UNUSED = (
-    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIReloadButton,"
-    "InitialWebUI,BackForwardCache,RenderDocument,SpareRendererForSitePerProcess",
-    "--disable-software-rasterizer",
-    "--kiosk",
-)
+# A panel clips what is wider, so the page's own width does not show it.
+_CLIPPED = """
+const isCut = (part, panel) => part !== panel &&
+  (getComputedStyle(part).overflowX !== 'visible' || isCut(part.parentElement, panel))
+return [...document.querySelectorAll('.panel')].flatMap(panel =>
+  [...panel.querySelectorAll('*')].filter(part => part.checkVisibility() &&
+    part.getBoundingClientRect().right > panel.getBoundingClientRect().right + 1 &&
+    !isCut(part.parentElement, panel)).map(part => part.outerHTML.slice(0, 80)))"""
 
 pytestmark = pytest.mark.slow
 
@@ -41,7 +50,7 @@ def address(server: ServerProcess) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chrome]:
-    with chromium(tmp_path_factory.mktemp("browser"), *_UNUSED) as one:
+    with chromium(tmp_path_factory.mktemp("browser"), *LEAN) as one:
         yield one
 
 
@@ -92,8 +101,6 @@ def test_somebody_finds_a_queue_and_puts_letters_back_by_keys(
     until(browser, "All matching queues")
     browser.find_element(By.TAG_NAME, "body").send_keys("j")
     press(browser, Keys.ENTER)
-    until(browser, "longest-running job first")
-    browser.find_element(By.LINK_TEXT, "25 dead letters").click()
     until(browser, "By reason")
     browser.find_element(By.TAG_NAME, "body").send_keys("j")
     press(browser, "x", "j", "j", "x")
@@ -124,10 +131,10 @@ def test_that_box_is_there_when_a_page_was_renewed(
 ) -> None:
     """As at the end of a long search."""
     browser.get(f"{address}/dead?key=webhook&group=deliver")
-    browser.execute_script("return renew()")
+    browser.execute_script("delete one('main').dataset.from; return renew()")
     browser.find_element(By.ID, "all").click()
 
-    assert len(browser.find_elements(By.CSS_SELECTOR, "td.pick :checked")) == 20
+    assert len(browser.find_elements(By.CSS_SELECTOR, "tbody .pick :checked")) == 20
 
 
 def test_an_open_page_takes_fresh_figures(
@@ -140,6 +147,22 @@ def test_an_open_page_takes_fresh_figures(
     redis.xadd("sitemap", {"job": "x"})
 
     until(browser, "sitemap")
+
+
+def test_a_queue_takes_fresh_counts_and_keeps_its_ticked_rows(
+    browser: Chrome, address: str, redis: Redis, ids: list[str]
+) -> None:
+    browser.get(f"{address}/queue?key=webhook")
+    browser.find_element(By.CSS_SELECTOR, "tbody .pick input").click()
+    redis.execute_command("XDLQ", "DISCARD", "webhook", "deliver", *ids[:2])
+
+    until(browser, "last hour: 23")
+
+    assert len(browser.find_elements(By.CSS_SELECTOR, "tbody .pick :checked")) == 1
+    redis.delete("webhook")
+    browser.execute_script("renew()")
+    until(browser, "No queue webhook")
+    assert all("404" in line for line in complaints(browser))
 
 
 @pytest.mark.parametrize("width", [PHONE, DESK])
@@ -174,6 +197,7 @@ def test_every_page_fits(
         "sign-in",
     ):
         browser.get(f"{address}/{path}")
+        assert browser.execute_script(_CLIPPED) == [], path
         for colours in "dark", "light":
             show_as(browser, width, colours)
             needed, ground, letters = browser.execute_script(_LOOKS)
@@ -212,7 +236,7 @@ def test_the_queues_begin_on_the_first_screen(
             show_as(browser, DESK)
             browser.get(address)
             until(browser, words)
-            first_queue = browser.find_element(By.CSS_SELECTOR, ".queues .sum + tr")
+            first_queue = browser.find_element(By.CSS_SELECTOR, ".queues tbody tr")
             trouble = browser.find_element(By.CLASS_NAME, "trouble")
 
             assert first_queue.rect["y"] + 30 <= 900
@@ -235,7 +259,7 @@ def test_ticking_a_row_selects_only_ticked_rows(
         redis.xadd("mail", {"task": "send"})
     browser.get(f"{address}/jobs?key=mail&state=waiting&task=send")
 
-    browser.find_element(By.CSS_SELECTOR, "td.pick input").click()
+    browser.find_element(By.CSS_SELECTOR, "tbody .pick input").click()
     browser.find_element(By.CSS_SELECTOR, "button[value=cancel]").click()
 
     until(browser, "Cancel 1 waiting job?")

@@ -65,7 +65,7 @@ def sign_in(reader, redis, *rules):
 @pytest.fixture
 def sent(monkeypatch):
     """The dashboard's commands, each as its first two words."""
-    commands, send, ask = [], backend._pipelined, backend.Backend.ask  # noqa: SLF001
+    commands, send, ask = [], backend._pipelined, backend.Backend.ask
 
     def pipelined(requests, client):
         commands.extend(request[:2] for request in requests)

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from felixresp.client.errors import ReplyError
 from felixresp.clock import seconds
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import REASONS_MAX, Letter, Reason

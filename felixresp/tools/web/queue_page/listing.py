@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from felixresp.tools.queries.bulk.filter import Filter
-from felixresp.tools.queries.bulk.survey import Summary
 from felixresp.tools.queries.queues.reasons import count_retries, retry_sample
 from felixresp.tools.queries.queues.schedules import read_schedules
 from felixresp.tools.web.links import Value

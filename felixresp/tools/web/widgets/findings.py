@@ -9,21 +9,22 @@ from felixresp.text.escaping import reason_line
 from felixresp.text.formatting import number
 from felixresp.tools.display.diagnosis import sentence, side_notes
 from felixresp.tools.display.explanations import pattern_line
-from felixresp.tools.display.problems import Problem
+from felixresp.tools.display.problems import Problem, has_reason
 from felixresp.tools.queries.details import Reason
 
 
 class Shown(NamedTuple):
     problem: Problem
     sentence: str
-    cause: Reason | None  # The failure behind the state, unless a named task has it.
+    cause: Reason | None  # The failure behind the state, unless the worst task has it.
     notes: str  # They follow the errors, which are not about them.
 
 
 def shown(problem: Problem, cause: Reason, now: int) -> Shown:
     one, text = problem.finding, problem.finding.sentence
-    is_told = bool(cause.reason) and problem.tells(pattern_line(cause))
-    if is_told:  # The task also says more than one of its jobs that keeps failing.
+    is_told = any(has_reason(task, pattern_line(cause)) for task in problem.tasks[:1])
+    if is_told and cause.reason:
+        # The task also says more than one of its jobs that keeps failing.
         text = sentence(one.stream, replace(one.group, failing_id=b""), now)
     lead = text.removesuffix(side_notes(one.stream, one.group))
     error = cause if cause.reason and not is_told else None
