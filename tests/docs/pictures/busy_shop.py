@@ -41,7 +41,9 @@ def busy_shop(directory: Path, minutes: int) -> Iterator[str]:
             _catch_up(behind_ms)
             worker.terminate()
         with _worker(f"{shop.__name__}:app", server.url):
-            _place_last_orders()
+            for number in _LAST_ORDERS:
+                customers.place_order(number)
+                time.sleep(minutes / 40)  # Widens ORDER's timeline, except in a test.
             yield server.url
 
 
@@ -72,9 +74,3 @@ def _catch_up(behind_ms: int) -> None:
         until(lambda: job.state() != "waiting")  # noqa: B023  # On a slow machine.
         time.sleep(max(end - time.monotonic(), 0))
         shop.app.server.call("DEBUG", "ADVANCE", step_ms)
-
-
-def _place_last_orders() -> None:
-    for number in _LAST_ORDERS:
-        customers.place_order(number)
-        time.sleep(1)  # At the pace of customers.

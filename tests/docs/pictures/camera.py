@@ -19,11 +19,13 @@ from tests.tools.web.chromium import chromium
 from tests.tools.web.process import pages
 
 _WIDTH, _HEIGHT_MAX, _MARGIN = 1360, 1000, 16
-# Inter is the system font if it is installed.
+# Inter, if it is installed, takes the place of Debian's system font.
 _FONTS = """<fontconfig>
-  <alias><family>sans</family><prefer><family>Inter</family></prefer></alias>
-  <alias><family>system-ui</family><prefer><family>Inter</family></prefer></alias>
   <include>/etc/fonts/fonts.conf</include>
+  <match>
+    <test name="family" qual="first"><string>DejaVu Sans</string></test>
+    <edit name="family" mode="prepend" binding="strong"><string>Inter</string></edit>
+  </match>
 </fontconfig>"""
 
 
@@ -51,14 +53,6 @@ def _visit_pages(browser: Chrome, address: str) -> Iterator[str]:
         browser.get(url)
         return text in browser.find_element(By.TAG_NAME, "main").text
 
-    suspended = f"{address}/jobs?key=orders&group=workers&state=suspended&q={ORDER}"
-    until(lambda: shows(suspended, "shop.fulfil"))
-    link = browser.find_element(By.CSS_SELECTOR, "main table a[href*='entry?']")
-    job = link.get_attribute("href")
-    until(lambda: shows(job, "503 Service Unavailable"))
-    yield "job"
-    until(lambda: shows(f"{address}/search?q={ORDER}", "shop.book_parcel"))
-    yield "search"
     until(lambda: shows(f"{address}/", "payments"))
     yield "overview"
     retrying = f"{address}/jobs?key=payments&group=workers&state=retrying"
@@ -68,6 +62,14 @@ def _visit_pages(browser: Chrome, address: str) -> Iterator[str]:
     for box in browser.find_elements(By.CSS_SELECTOR, "tbody [type=checkbox]")[:3]:
         browser.execute_script("arguments[0].click()", box)  # Without scrolling to it.
     yield "dead-letters"
+    suspended = f"{address}/jobs?key=orders&group=workers&state=suspended&q={ORDER}"
+    until(lambda: shows(suspended, "shop.fulfil"))
+    link = browser.find_element(By.CSS_SELECTOR, "main table a[href*='entry?']")
+    job = link.get_attribute("href")
+    until(lambda: shows(job, "503 Service Unavailable"))
+    yield "job"
+    until(lambda: shows(f"{address}/search?q={ORDER}", "shop.book_parcel"))
+    yield "search"
 
 
 def _save(browser: Chrome, file: Path) -> Path:
