@@ -56,6 +56,12 @@ class Rendering:
         return self._templates.get_template(template).render(context)
 
 
+def _abridged(name: str, length: int) -> str:
+    """Shorten a name in its middle: long names often differ only at their ends."""
+    half = length // 2
+    return name if len(name) <= length else f"{name[:half]}…{name[-half:]}"
+
+
 def _clock(ms: int) -> str:
     """The time of day, in UTC."""
     return formatting.timestamp(ms, ms)
@@ -66,6 +72,7 @@ def _iso(ms: int) -> str:
 
 
 _FILTERS: dict[str, Callable[..., object]] = {
+    "abridged": _abridged,
     "age": formatting.age,
     "brief": escaping.printable_value,
     "bytes": as_bytes,

@@ -160,4 +160,7 @@ def _tabs(
     for state, count in counts.items():
         is_for_tasks = state in ("suspended", SUCCEEDED)
         if count or state == current or queue.found.is_of_tasks or not is_for_tasks:
-            yield Tab(state, count, (count and notes.get(state)) or "")
+            if state == SUCCEEDED and count == 0:  # Jobs may have succeeded unrecorded.
+                yield Tab(state, None, "no history")
+            else:
+                yield Tab(state, count, (count and notes.get(state)) or "")
