@@ -35,11 +35,11 @@ def test_bars_are_in_proportion_and_failures_hang_below():
     assert drawn.summary == "100 enqueued, 60 finished, 20 failed attempts"
 
 
-def test_many_failures_get_a_scale_of_their_own():
+def test_many_failures_widen_the_scale():
     drawn = plot([*QUIET, 2, 2], [0] * 60, 3_600_000, [*QUIET, 1500, 3000])
 
-    assert [label for _, label in drawn.scale] == ["2", "1", "0", "4k"]
-    assert bars(drawn.failed) == [(58, 37), (59, 75)]
+    assert [label for _, label in drawn.scale] == ["6k", "3k", "0", "3k"]
+    assert bars(drawn.failed) == [(58, 50), (59, 100)]
 
 
 def test_one_job_among_millions_has_a_bar():

@@ -11,7 +11,7 @@ from felixresp.text.formatting import number
 
 _STEPS = 2, 4, 6, 8, 10  # A scale ends at one of these times a power of ten.
 _STEP, _BAR = 10, 7  # The width of a minute, and of its bar.
-_HEIGHT, _BELOW, _GAP = 200, 100, 4  # Above the axis, below it, and between.
+_HEIGHT, _GAP = 200, 4  # Above the axis, and between it and the failures.
 _SPARK_HEIGHT = 40
 _BAR_MIN = 2  # So that one job among millions can be seen.
 
@@ -43,15 +43,12 @@ def plot(
     until_ms: int,
     failed: Sequence[int] = (),
 ) -> Plot:
-    top = round_up(max((*added, *finished), default=0))
-    heights = _scaled(finished, top, _HEIGHT)
+    # All are on one scale, and the failures have half the height.
+    top = round_up(max((*added, *finished, *(2 * one for one in failed)), default=0))
+    heights, depths = (_scaled(each, top, _HEIGHT) for each in (finished, failed))
     lines = {0: top, _HEIGHT // 2: top // 2, _HEIGHT: 0}
-    depths: Sequence[tuple[int, int]] = ()
-    if any(failed):
-        # The same scale as above, unless the failures would not fit.
-        bottom = max(top // 2, round_up(max(failed)))
-        lines[_HEIGHT + _GAP + _BELOW] = bottom
-        depths = _scaled(failed, bottom, _BELOW)
+    if depths:
+        lines[_HEIGHT + _GAP + _HEIGHT // 2] = top // 2
     height, quarter_ms = max(lines), MINUTES // 4 * MINUTE_MS
     return Plot(
         height=height,
