@@ -53,7 +53,7 @@ FIELDS = {
         visibility-learned settings state since finished finished-rate blocked-since
         allowed allowed-on-jobs allowed-on-many-jobs
         keys keys-ready unseen expired suspended
-        visibility-set chosen-settings measured""",
+        visibility-set chosen-settings measured history-length""",
     "XGROUP WORKERS jobs workers": (
         "name holds oldest attempts since until last-poll connected"
     ),

@@ -156,10 +156,8 @@ class TextSearch:
         cursor: str = reply[0]
         for row in as_bytes(reply[1]):
             job = read_map(Job, row)
-            if (
-                scan.key,
-                job.id,
-            ) not in self._jobs:  # A record replaces a finished entry.
+            # A record replaces its finished entry, and is no further match.
+            if (scan.key, job.id) not in self._jobs:
                 if reach.matches == QUEUE_ROWS:
                     reach.more_in = scan.state
                     return "0"
