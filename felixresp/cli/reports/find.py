@@ -127,7 +127,7 @@ def _text_notes(word: bytes, text: TextSearch) -> Iterator[str]:
     queues = text.queues.values()
     crowded = [one for one in queues if one.more_in]
     for one in crowded[:_HINTS_MAX]:
-        names = (one.name, one.group) if one.has_other_groups else (one.name,)
+        names = (one.name, one.more_of) if one.more_of else (one.name,)
         state = {"state": SUCCEEDED} if one.more_in == SUCCEEDED else {}
         command = hint("jobs list", *names, database=None, text=word, **state)
         yield f"More than {QUEUE_ROWS} jobs match in {printable(one.name)}: {command}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
 from felixresp.job_format import queue_of
@@ -12,13 +12,11 @@ from felixresp.tools.display.diagnosis import (
     Finding,
     NextStep,
     Severity,
-    sentence,
 )
 from felixresp.tools.display.task_stats import outage_size, task_reason
 from felixresp.tools.queries.overview import Group, Stream
 from felixresp.tools.queries.reports.task_stats import TaskRow
 
-_REASONS_MAX = 2
 _Place = tuple[bytes, bytes]  # A queue and a group.
 
 
@@ -28,28 +26,6 @@ class Problem:
 
     finding: Finding
     tasks: Sequence[TaskRow] = ()
-
-    @property
-    def named_tasks(self) -> Sequence[TaskRow]:
-        """The worst task of each of the first reasons."""
-        by_reason: dict[str, TaskRow] = {}
-        for task in self.tasks:
-            by_reason.setdefault(task_reason(task), task)
-            if len(by_reason) == _REASONS_MAX:
-                break
-        return list(by_reason.values())
-
-    def with_cause(self, cause: str, now: int) -> Problem:
-        """Add the reason behind the group's state, unless a named task has it."""
-        if not cause:
-            return self
-        one = self.finding
-        if any(has_reason(task, cause) for task in self.named_tasks):
-            # The task also says more than one of its jobs that keeps failing.
-            text = sentence(one.stream, replace(one.group, failing_id=b""), now)
-        else:
-            text = sentence(one.stream, one.group, now, cause)
-        return replace(self, finding=replace(one, sentence=text))
 
 
 def has_reason(task: TaskRow, reason: str) -> bool:

@@ -47,6 +47,8 @@ def reach_note(reach: Reach, now: int) -> str:
         return "history refused" if reach.refused == {SUCCEEDED} else "refused"
     if reach.scans_left:
         return "in part" if reach.is_begun else "not yet"
+    if reach.has_unlisted_groups:
+        return "not all groups"
     if reach.has_history:
         return f"history from {timestamp(reach.history_ms, now)}"
     return "searched" if reach.has_history is None else "no history"
@@ -81,8 +83,8 @@ def _text_gaps(text: TextSearch) -> Iterator[str]:
         yield f"The server refused to search the text of {some_queues(refused)}."
     if refused := [one for one in queues if one.refused == {SUCCEEDED}]:
         yield f"The server refused to search the history of {some_queues(refused)}."
-    if shared := [one for one in queues if one.has_other_groups]:
-        yield f"States and errors are those of only one group in {some_queues(shared)}."
+    if shared := [one for one in queues if one.has_unlisted_groups]:
+        yield f"Only the least healthy groups of {some_queues(shared)} were searched."
     if text.streams_left_out:
         streams = counted(text.streams_left_out, "stream")
         yield f"Text was not searched in the last {streams}: there are too many."

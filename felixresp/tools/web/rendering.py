@@ -79,7 +79,7 @@ _FILTERS: dict[str, Callable[..., object]] = {
     "clock": _clock,
     "content": jobs.content,
     "due": formatting.due,
-    "duration": timeline.duration,
+    "span_text": timeline.span_text,
     "example": findings.example,
     "id_time": explanations.entry_time,
     "in_url": in_url,

@@ -119,7 +119,7 @@ def test_a_crowded_queue_leads_to_its_own_search(redis, reader, find):
     assert (is_complete, page.heading.endswith("so far")) == (False, True)
     more = reader.get(page.links["more matches"])
     assert '"<mark>ann</mark>", 0' in more.html.replace("&#34;", '"')
-    assert "jobs list mail --text ann --state succeeded" in notes
+    assert "jobs list mail workers --text ann --state succeeded" in notes
 
 
 @pytest.mark.parametrize(("limit", "value"), [("SEARCH_S", 0), ("ROWS", 2)])
@@ -143,7 +143,7 @@ def test_a_search_that_pauses_misses_no_job(redis, reader, monkeypatch, limit, v
 
 
 def test_a_long_search_for_an_id_leaves_time_for_text(redis, reader, monkeypatch):
-    times = iter([0, search.SEARCH_S * 0.6, search.SEARCH_S * 2])
+    times = iter([0, search.SEARCH_S * 0.7, search.SEARCH_S * 2])
     monkeypatch.setattr(search, "seconds", lambda: next(times))
     redis.xadd("mail", {"task": "send", "args": "ann"})
 
@@ -218,3 +218,45 @@ def test_queues_that_do_not_fit_are_counted(redis, reader, find, monkeypatch):
     assert "no history of succeeded jobs to search in mail, orders, q00 and 10" in notes
     assert all("not searched in the last 1 stream" in one for one in (text, notes))
     assert not is_complete
+
+
+@pytest.mark.parametrize("search_s", [0, 60])
+def test_text_has_a_row_for_each_group(redis, reader, find, monkeypatch, search_s):
+    monkeypatch.setattr(search, "SEARCH_S", search_s)
+    monkeypatch.setattr(text_search, "_SCANS_MAX", 1)
+    for group in ("audit", "billing"):
+        redis.xgroup_create("events", group, 0, mkstream=True)
+    ids = [redis.xadd("events", {"task": "paid", "by": by}) for by in ("ann", "bob")]
+    for group, dead, reason in (("audit", 1, "full"), ("billing", 0, "CardDeclined")):
+        redis.xreadgroup(group, "w", {"events": ">"})
+        nack = "FATAL", "IDS", 1, ids[dead], "REASON", reason
+        redis.execute_command("XNACK", "events", group, *nack)
+        redis.xack("events", group, ids[1 - dead])
+
+    pages = [reader.get("/search?q=ann")]
+    while (path := pages[-1].links.get("Search on")) and len(pages) < 30:
+        pages.append(reader.get(path))
+
+    rows = re.findall(r"events (\w+) (Finished|Dead)", " ".join(p.text for p in pages))
+    assert rows == [("audit", "Finished"), ("billing", "Dead")]
+    assert find("--text", "CardDeclined")[:2] == (["paid"], True)
+
+
+def test_groups_that_the_server_does_not_list_are_named(redis, find):
+    for number in range(21):
+        redis.xgroup_create("events", f"g{number}", 0, mkstream=True)
+    redis.xadd("events", {"task": "paid"})
+
+    _, complete, notes = find("--text", "CardDeclined")
+
+    assert not complete
+    assert "Only the least healthy groups of events" in notes
+
+
+def test_a_search_within_a_queue_covers_its_partitions(redis, reader):
+    create(redis, "mail:{0}")
+    for key in ("mail:{0}", "orders"):
+        redis.xadd(key, {"task": key, "args": "ann", "once": "order-17"})
+
+    for word in ("ann", "order-17"):
+        assert tasks_on(reader.get(f"/search?q={word}&key=mail")) == ["mail:{0}"]

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from felixresp.client.reply_maps import named, read_map
 from felixresp.client.round_trips import Command, RoundTrips, ask
+from felixresp.job_format import queue_of
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.text_replies import as_bytes
 
@@ -66,6 +67,11 @@ def looks_like_job_id(word: bytes) -> bool:
     return bool(_RANDOM_ID.fullmatch(word) or _ENTRY_ID.fullmatch(word))
 
 
+def is_within(stream: bytes, key: bytes | None) -> bool:
+    """Whether ``key``, if there is one, names the stream or its queue."""
+    return key in (None, stream, queue_of(stream))
+
+
 class JobSearch:
     """Searches all queues for an ID or a name. Run ``step()`` until ``is_done``."""
 
@@ -80,7 +86,7 @@ class JobSearch:
     ) -> None:
         """Begin a search, or continue one at its cursor.
 
-        It stops after about ``count`` finds. ``key`` keeps those of one stream.
+        It stops after about ``count`` finds. ``key`` keeps those of one queue.
         """
         self.now = self.shards_down = 0
         self._id = id_
@@ -120,10 +126,10 @@ class JobSearch:
         self._cursor = found.cursor
         self._pass = named(reply)["pass"]
         for one in found.jobs:
-            if self._key in (None, one.key):
+            if is_within(one.key, self._key):
                 self._jobs[one.key, one.group, one.job.id] = one
         for result in found.results:
-            if self._key in (None, result.key):
+            if is_within(result.key, self._key):
                 self._results[result.result_key] = result
 
     def _is_answered(self) -> bool:

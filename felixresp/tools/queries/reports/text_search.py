@@ -11,11 +11,11 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.job_state import EVERYWHERE, lacks_option
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import Command, RoundTrips
-from felixresp.job_format import HISTORY_NAME, queue_of, side_key_bytes
+from felixresp.job_format import GROUP, HISTORY_NAME, queue_of, side_key_bytes
 from felixresp.tools.queries.jobs import SUCCEEDED, Job
 from felixresp.tools.queries.overview import Stream, ask_overview
 from felixresp.tools.queries.queues import ask_each_if_possible, id_order
-from felixresp.tools.queries.reports.search import Found
+from felixresp.tools.queries.reports.search import Found, is_within
 from felixresp.tools.queries.text_replies import as_bytes
 
 QUEUE_ROWS = 10
@@ -30,23 +30,24 @@ class Reach:
     """How far the search has got in one queue."""
 
     name: bytes
-    group: bytes  # Its states and reasons are the ones that are read.
-    has_other_groups: bool
+    has_unlisted_groups: bool = False  # XOVERVIEW lists only the 20 worst.
     scans_left: int = 0
     is_begun: bool = False
     matches: int = 0
     more_in: str = ""  # The state in which it had more than QUEUE_ROWS matches.
+    more_of: bytes = b""  # The group that was being read then.
     refused: set[str] = field(default_factory=set)  # The states that were refused.
     has_history: bool | None = None  # None if the user may not run XRANGE.
     history_ms: int = 0  # Since then every partition has its records.
 
     @property
     def is_whole(self) -> bool:
-        return not (self.scans_left or self.more_in or self.refused)
+        is_cut = self.scans_left or self.more_in
+        return not (is_cut or self.refused or self.has_unlisted_groups)
 
 
 class _Scan(NamedTuple):
-    """One state of one stream, from a cursor on."""
+    """One state of one group of a stream, from a cursor on."""
 
     reach: Reach
     key: bytes
@@ -58,23 +59,23 @@ class _Scan(NamedTuple):
 
 class TextSearch:
     """Searches the queues in the order of their names. Run ``step()`` while there is a
-    ``cursor``, which is ``0`` or ``KEY-STATE-CURSOR`` with the key in hexadecimal."""
+    ``cursor``, which is ``0`` or ``KEY-STATE-GROUP-CURSOR`` with hexadecimal names."""
 
     def __init__(self, text: bytes, cursor: str, key: bytes | None) -> None:
-        """Raises ValueError for a bad cursor. ``key`` keeps to one stream."""
+        """Raises ValueError for a bad cursor. ``key`` keeps to one queue or stream."""
         self.now = self.shards_down = self.lists = self.streams_left_out = 0
         self.refusal = ""  # The error if the queues cannot be listed.
         self.queues: dict[bytes, Reach] = {}
         self.cursor = cursor
         self._text = text
         self._key = key
-        self._start = _position(b"", _STATES[0])
+        self._start = _position(b"", _STATES[0], b"")
         self._start_cursor = "0"
         if cursor not in ("", "0"):
-            digits, state, self._start_cursor = cursor.split("-")
-            self._start = _position(bytes.fromhex(digits), state)
+            stream, state, group, self._start_cursor = cursor.split("-")
+            self._start = _position(bytes.fromhex(stream), state, bytes.fromhex(group))
             int(self._start_cursor, 16)
-        self._jobs: dict[tuple[bytes, bytes], Found] = {}
+        self._jobs: dict[tuple[bytes, bytes, bytes], Found] = {}
         self._scans: deque[_Scan] | None = None
 
     @property
@@ -107,7 +108,8 @@ class TextSearch:
         yield from _read_histories(batch)
         self.cursor = ""
         if scans:
-            self.cursor = f"{scans[0].key.hex()}-{scans[0].state}-{scans[0].cursor}"
+            _, key, group, state, _, cursor = scans[0]
+            self.cursor = f"{key.hex()}-{state}-{group.hex()}-{cursor}"
 
     def _plan(self) -> RoundTrips[list[_Scan]]:
         """List the queues, and return the scans from the cursor on."""
@@ -120,21 +122,18 @@ class TextSearch:
         if self._key is None:
             self.lists = overview.lists.count
         self.streams_left_out = max(overview.streams - _STREAMS_MAX, 0)
-        streams = [one for one in overview.rows if self._key in (None, one.key)]
+        streams = [one for one in overview.rows if is_within(one.key, self._key)]
         streams.sort(key=lambda one: (queue_of(one.key), one.key))
         return [scan for stream in streams for scan in self._scans_of(stream)]
 
     def _scans_of(self, stream: Stream) -> Iterator[_Scan]:
-        names = [group.name for group in stream.groups]
-        group = names[0] if names else b""  # The least healthy has most to tell.
         name = queue_of(stream.key)
-        # A scheduled job may come due, and a record is of a job that was once added.
-        sizes = stream.scheduled, stream.length + stream.scheduled, stream.in_work
-        for state, size in zip(_STATES, (*sizes, stream.added + 1), strict=True):
-            position = _position(stream.key, state)
+        for state, group, size in _parts_of(stream):
+            position = _position(stream.key, state, group)
             if not size or position < self._start:
                 continue
-            reach = self.queues.setdefault(name, Reach(name, group, len(names) > 1))
+            reach = self.queues.setdefault(name, Reach(name))
+            reach.has_unlisted_groups |= stream.group_count > len(stream.groups)
             reach.scans_left += 1
             cursor = self._start_cursor if position == self._start else "0"
             yield _Scan(reach, stream.key, group, state, size, cursor)
@@ -157,17 +156,33 @@ class TextSearch:
         for row in as_bytes(reply[1]):
             job = read_map(Job, row)
             # A record replaces its finished entry, and is no further match.
-            if (scan.key, job.id) not in self._jobs:
+            if (scan.key, scan.group, job.id) not in self._jobs:
                 if reach.matches == QUEUE_ROWS:
-                    reach.more_in = scan.state
+                    reach.more_in, reach.more_of = scan.state, scan.group
                     return "0"
                 reach.matches += 1
-            self._jobs[scan.key, job.id] = Found(scan.key, scan.group or None, job)
+            self._jobs[scan.key, scan.group, job.id] = Found(
+                scan.key, scan.group or None, job
+            )
         return cursor
 
 
-def _position(key: bytes, state: str) -> tuple[bytes, bytes, int]:
-    return queue_of(key), key, _STATES.index(state)
+def _parts_of(stream: Stream) -> Iterator[tuple[str, bytes, int]]:
+    """Yield each state and group to scan, with the most entries that it has."""
+    names = sorted(group.name for group in stream.groups) or [b""]
+    # Scheduled jobs and records are the stream's. Any other job has a state and a
+    # reason in each group.
+    main = GROUP.encode() if GROUP.encode() in names else names[0]
+    yield "scheduled", main, stream.scheduled
+    for name in names:  # A scheduled job may come due meanwhile.
+        yield "all", name, stream.length + stream.scheduled
+    for group in sorted(stream.groups, key=lambda group: group.name):
+        yield "cancelling", group.name, group.in_work
+    yield SUCCEEDED, main, stream.added + 1  # A record is of a job that was once added.
+
+
+def _position(key: bytes, state: str, group: bytes) -> tuple[bytes, bytes, int, bytes]:
+    return queue_of(key), key, _STATES.index(state), group
 
 
 def _batch(scans: deque[_Scan]) -> list[_Scan]:

@@ -9,7 +9,6 @@ from felixresp.tools.queries.reports.search import (
     Found,
     JobSearch,
     Result,
-    looks_like_job_id,
 )
 from felixresp.tools.queries.reports.text_search import TextSearch
 
@@ -36,7 +35,7 @@ class WordSearch:
         *,
         thorough: bool = False,
     ) -> None:
-        """It stops after about ``count`` jobs. ``key`` keeps those of one stream.
+        """It stops after about ``count`` jobs. ``key`` keeps those of one queue.
         Raises ValueError for a bad cursor."""
         ids, names, text = (*cursor.split("~"), "", "")[:3]
         self.word = word
@@ -102,10 +101,9 @@ class WordSearch:
 
     def step(self, *, is_late: bool = False) -> RoundTrips[None]:
         """``is_late`` gives text its turn, so that a long search for an ID or a name
-        does not take all of a caller's time. A likely ID keeps its turn."""
+        does not take all of a caller's time."""
         parts = self._unfinished()
-        is_likely_id = parts[0] is self.ids and looks_like_job_id(self.word)
-        part = parts[-1 if is_late and self.text in parts and not is_likely_id else 0]
+        part = parts[-1 if is_late and self.text in parts else 0]
         if isinstance(part, TextSearch):
             yield from part.step(self._count - len(self.jobs))
             return

@@ -15,7 +15,8 @@ from felixresp.tools.queries.reports.word_search import (
 from felixresp.tools.web.visit import Message, Page, Visit
 
 ROWS = 50
-SEARCH_S = 2.0  # Then the page shows what it has, and offers to search on.
+SEARCH_S = 3.0  # Then the page shows what it has, and offers to search on.
+_LOOKUP_SHARE = 2 / 3  # Of that time, for IDs and names. The rest is kept for text.
 _QUEUES = 10  # Listed with how far they were searched.
 
 
@@ -31,7 +32,7 @@ async def search(visit: Visit) -> Page | Message:
     found = WordSearch(text.encode(), ROWS, cursor or EVERYTHING, key)
     server, began_s, spent_s = visit.session.server, seconds(), 0.0
     while not found.is_done and spent_s <= SEARCH_S:
-        await server.run(found.step(is_late=spent_s > SEARCH_S / 2))
+        await server.run(found.step(is_late=spent_s > SEARCH_S * _LOOKUP_SHARE))
         spent_s = seconds() - began_s
     queues = list(found.text.queues.values()) if found.text else []
     queues.sort(key=lambda one: (one.is_whole, not one.matches, not one.has_history))

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import replace
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.job_state import EVERYWHERE
 from felixresp.clock import seconds
-from felixresp.tools.display.bulk import TOO_OLD, filter_rows, is_too_old
+from felixresp.tools.display.bulk import TOO_OLD, is_too_old
 from felixresp.tools.display.history import NEEDS_UPGRADE
 from felixresp.tools.queries.bulk import action
 from felixresp.tools.queries.bulk.filter import Filter
@@ -107,7 +106,6 @@ async def read_jobs(visit: Visit, queue: QueueView, state: str, rows: int) -> Li
         "filter": filter_,
         "filter_values": filter_values(filter_),
         "form_values": _form_values(filter_),
-        "filter_rows": filter_rows(replace(filter_, text=None), queue.now),
         "jobs": scan.jobs,
         "cursor": scan.cursor,
         "is_first": not visit.text("cursor"),

@@ -22,7 +22,7 @@ class Listing:
     template: str
     state: str  # Empty for a search of all states.
     context: Mapping[str, object]
-    # The part of the filter that every list applies, and that the tabs therefore keep.
+    # The text and the task, which the tabs keep because every list can filter by them.
     kept: Mapping[str, Value | None] = field(default_factory=dict)
     is_busy: bool = False  # A search or a count goes on with the next request.
 

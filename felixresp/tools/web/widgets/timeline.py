@@ -68,7 +68,7 @@ class Timeline:
         return TimeAxis(min([self.ended, *starts]), self.ended)
 
 
-def duration(ms: int) -> str:
+def span_text(ms: int) -> str:
     return period(max(ms, 0)) if ms < 1000 else age(ms)
 
 
@@ -235,7 +235,7 @@ def _delivery_rows(
         until = following.began if following else ended
         if until > ended and not any(ended < step.at < until for step in steps):
             bars.append(Bar(ended, until, state, is_wait=True))
-            aside += f", next after {duration(until - ended)}"
+            aside += f", next after {span_text(until - ended)}"
         title = "Earlier attempt" if one.ended not in _ENDS else "Run"
         title = f"Attempt {count}" if count else title
         outcome = attempt_end(one)

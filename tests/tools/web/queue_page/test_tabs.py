@@ -282,3 +282,13 @@ def test_a_failing_task_is_named_with_its_last_error(reader, redis):
     said = r"<u>send</u> has been failing since [\d :-]+: OSError: <i>no</i> host 7"
     assert re.search(said, page.text)
     assert not {"i", "u"} & page.tags
+
+
+@pytest.mark.usefixtures("mail")
+def test_only_a_record_tells_of_redrives_by_its_field(reader, redis):
+    add(redis, "ann", redriven=3)
+    redis.execute_command("XPOLL mail workers w1")
+    redis.xadd(HISTORY, {"task": "send", "attempts": 1, "redriven": 2})
+
+    assert "redriven" not in reader.get(f"{PAGE}&tab=running").text
+    assert "1 of 5 redriven 2" in reader.get(f"{PAGE}&tab=succeeded").text
