@@ -5,7 +5,7 @@ first. The first looks up what the ID names: a result, an entry, a ticket. The n
 ever more entries around the time in a generated ID, and the last reads all.
 In each pass a stream's history comes after the stream, so that a job that succeeds
 meanwhile is not missed. A name for ``once`` tells no place, so only the first pass, for
-cancelling jobs, and the last apply to it.
+results and cancelling jobs, and the last apply to it.
 docs/reference/job-format.md describes the IDs and keys.
 """
 
@@ -54,7 +54,14 @@ from felixresp.engine.streams.nodes import Node, View, decode_fields, encode_ent
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import field_value
 from felixresp.engine.strings.string_value import String
-from felixresp.job_format import GROUP, ID_FIELDS, job_id_of, result_key, time_of
+from felixresp.job_format import (
+    GROUP,
+    ID_FIELDS,
+    job_id_of,
+    name_key,
+    result_key,
+    time_of,
+)
 from felixresp.protocol.reply import Map, Reply
 
 _LOOKUP, _EVERYTHING, _END = 0, 3, 4
@@ -221,7 +228,9 @@ class _Search:
         return 0, MAX_ID
 
     def _look_up(self, stream: Stream) -> None:
-        if not self._is_name:
+        if self._is_name:
+            self._add_named_results(stream)
+        else:
             self._add_result(stream.key, _result_key(stream.key, self._id))
         self._add_cancelling(stream)
         if self._entry_id is None:
@@ -229,6 +238,19 @@ class _Search:
         job = self._loaded(partial(_job_at, stream, self._entry_id))
         if job and (not self._prefix or _own_id(job) == self._id):
             self._add_job(stream, job)
+
+    def _add_named_results(self, stream: Stream) -> None:
+        """Follow the name's key to a result. That key is made from the task too, so
+        try each task that the queue has statistics of."""
+        ctx, group = self._ctx, stream.groups.get(_GROUP)
+        if group is None or not may_see(ctx, _GET_JOB, stream.key, _GROUP):
+            return
+        for task in group.activity.tasks or ():
+            self._work += 1
+            key = name_key(stream.key.decode(_TEXT), task, self._id).encode(_TEXT)
+            if isinstance(value := ctx.keyspace.get(ctx.client.db, key), String):
+                job_id = value.data.partition(b" ")[2].removesuffix(b" scheduled")
+                self._add_result(stream.key, _result_key(stream.key, job_id))
 
     def _add_cancelling(self, stream: Stream) -> None:
         """Search the claims for a cancelling job, which has left its stream."""

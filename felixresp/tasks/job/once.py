@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import math
 from datetime import UTC, datetime
-from hashlib import sha256
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from redis.exceptions import NoPermissionError, ResponseError
 
 from felixresp.client.partitions import partition_for
 from felixresp.client.round_trips import Command
-from felixresp.job_format import ONCE_PREFIX, side_key
+from felixresp.job_format import name_key
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.job.job import Job, StoredName
 from felixresp.tasks.queues import side_key_rule
@@ -117,6 +116,5 @@ def with_advice(stream: str, reply: Any) -> Any:
 
 
 def _name_key(stream: str, task_name: str, name: str) -> str:
-    # With a digest, no name makes the key pass for a result, which may expire early.
-    text = f"{task_name}\0{name}".encode("utf-8", "surrogateescape")
-    return side_key(stream, ONCE_PREFIX + sha256(text).hexdigest()[:32])
+    texts = (text.encode("utf-8", "surrogateescape") for text in (task_name, name))
+    return name_key(stream, *texts)

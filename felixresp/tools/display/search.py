@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator, Sequence
 
 from felixresp.job_format import RECORD_VALUE_BYTES
@@ -14,14 +15,16 @@ from felixresp.tools.queries.reports.text_search import Reach, TextSearch
 from felixresp.tools.queries.reports.word_search import WordSearch
 
 NOT_FOUND = (
-    "The job may have finished without a result, or its result may have expired. Jobs"
-    " and results that your user may not read are not searched. A task queue keeps its"
-    ' latest succeeded jobs only with app.configure_queue("NAME", history=100_000).'
+    "The job may have finished without a result, or its result may have expired. Its"
+    " ID is the surest way to a result. Jobs and results that your user may not read"
+    " are not searched. A queue of felixresp.tasks keeps its latest succeeded jobs only"
+    ' with app.configure_queue("NAME", history=100_000).'
 )
 LIMITS = (
     "Text must match exactly, with its capitals. A succeeded job keeps the first"
-    f" {RECORD_VALUE_BYTES:,} bytes of each value. Queues that your user may not read"
-    " are left out."
+    f" {RECORD_VALUE_BYTES:,} bytes of each value, and only in a history. Celery's"
+    " tasks that have succeeded or failed are found only by their ID. Queues that your"
+    " user may not read are left out."
 )
 _STATUSES = {"SUCCESSFUL": "Succeeded", "SUCCESS": "Succeeded", "FAILURE": "Failed"}
 _QUEUES, _NAME_COLUMNS = 3, 40
@@ -31,7 +34,9 @@ def search_summary(search: WordSearch) -> str:
     counts = (len(search.jobs), "job"), (len(search.results), "result")
     if found := " and ".join(counted(*one) for one in counts if one[0]):
         return f"Found {found}"
-    return "Not found so far" if search.cursor else "Not found"
+    if search.cursor:
+        return "Not found so far"
+    return "Not found" if search.is_whole else "Not found in what was searched"
 
 
 def result_title(result: Result) -> str:
@@ -47,8 +52,8 @@ def reach_note(reach: Reach, now: int) -> str:
         return "history refused" if reach.refused == {SUCCEEDED} else "refused"
     if reach.scans_left:
         return "in part" if reach.is_begun else "not yet"
-    if reach.has_unlisted_groups:
-        return "not all groups"
+    if not reach.is_whole:
+        return "a shard is down" if reach.may_lack_partitions else "not all groups"
     if reach.has_history:
         return f"history from {timestamp(reach.history_ms, now)}"
     return "searched" if reach.has_history is None else "no history"
@@ -72,6 +77,9 @@ def gaps(search: WordSearch) -> Iterator[str]:
         yield f"Names were {how}: the server is older than 0.8.0."
     if search.text:
         yield from _text_gaps(search.text)
+        if not search.word.isascii():
+            escaped = json.dumps(search.word.decode(errors="replace"))[1:-1]
+            yield f"Celery stores this text as {escaped}, which was not searched for."
 
 
 def _text_gaps(text: TextSearch) -> Iterator[str]:

@@ -63,7 +63,9 @@ def test_an_id_elsewhere_in_a_job_is_no_match(driver):
     assert found(driver, "x") == []
 
 
-@pytest.mark.parametrize("name", ["order-17", "1-0", job_id_at(1_000_000_000_000)])
+@pytest.mark.parametrize(
+    "name", ["order-17", "1-0", pytest.param(job_id_at(10**12), id="own")]
+)
 def test_a_name_is_matched_only_with_the_option_and_then_no_id_is(driver, name):
     driver.script(f"XADD a 1-0 id {name}\nSET {result_key('a', name)} done")
     states = "succeeded", "cancelling", "waiting"

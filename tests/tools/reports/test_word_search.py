@@ -9,7 +9,7 @@ import pytest
 from redis import Redis
 
 from felixresp.cli.subcommands import SUBCOMMANDS
-from felixresp.job_format import job_id_at
+from felixresp.job_format import job_id_at, name_key
 from felixresp.tools.queries.reports import text_search
 from felixresp.tools.web.pages import search
 from tests.released.test_upgrade import wrapper_for
@@ -260,3 +260,26 @@ def test_a_search_within_a_queue_covers_its_partitions(redis, reader):
 
     for word in ("ann", "order-17"):
         assert tasks_on(reader.get(f"/search?q={word}&key=mail")) == ["mail:{0}"]
+
+
+def test_a_name_leads_to_its_result_without_a_history(redis, reader, call):
+    entry = redis.xadd("mail", {"task": "send", "id": "own", "once": "inv-9"})
+    redis.execute_command("XPOLL", "mail", "workers", "w1")
+    redis.xack("mail", "workers", entry)
+    redis.xdel("mail", entry)
+    redis.set(name_key("mail", b"send", b"inv-9"), f"{entry} own")
+    redis.set("{mail}:result:own", '{"status": "SUCCESSFUL", "return_value": "sent"}')
+    sign_in_as(reader, redis, "viewer")
+
+    for text in (call("find inv-9"), reader.get("/search?q=inv-9").text):
+        assert re.search(r'(?s)Found 1 result.*Succeeded in mail.*"sent"', text)
+    assert "Not found" in reader.get("/search?q=inv-90").text
+
+
+def test_a_search_for_other_letters_names_their_spelling_in_celery(redis, find):
+    redis.xadd("mail", {"task": "send", "args": json.dumps(["José"])})
+
+    tasks, _, notes = find("--text", "José")
+
+    spelling = re.search(r"Celery stores this text as (\S+),", notes)[1]
+    assert (tasks, find("--text", spelling)[0]) == ([], ["send"])

@@ -41,6 +41,11 @@ class Result:
         found = _STATUS.match(self.value)
         return found[1].decode() if found else ""
 
+    @property
+    def job_id(self) -> bytes:
+        """Return the ID of a task job; empty for Celery's result."""
+        return self.result_key.partition(b":result:")[2]
+
     def content(self) -> tuple[str, bytes]:
         """Return the error as text, the return value as JSON, or else the whole
         record."""

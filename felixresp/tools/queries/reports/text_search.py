@@ -31,6 +31,7 @@ class Reach:
 
     name: bytes
     has_unlisted_groups: bool = False  # XOVERVIEW lists only the 20 worst.
+    may_lack_partitions: bool = False  # A shard is down.
     scans_left: int = 0
     is_begun: bool = False
     matches: int = 0
@@ -43,7 +44,8 @@ class Reach:
     @property
     def is_whole(self) -> bool:
         is_cut = self.scans_left or self.more_in
-        return not (is_cut or self.refused or self.has_unlisted_groups)
+        has_gaps = self.refused or self.has_unlisted_groups or self.may_lack_partitions
+        return not (is_cut or has_gaps)
 
 
 class _Scan(NamedTuple):
@@ -134,6 +136,7 @@ class TextSearch:
                 continue
             reach = self.queues.setdefault(name, Reach(name))
             reach.has_unlisted_groups |= stream.group_count > len(stream.groups)
+            reach.may_lack_partitions |= self.shards_down > 0 and stream.key != name
             reach.scans_left += 1
             cursor = self._start_cursor if position == self._start else "0"
             yield _Scan(reach, stream.key, group, state, size, cursor)

@@ -73,6 +73,12 @@ class WordSearch:
         return list({one.result_key: one for one in results}.values())
 
     @property
+    def unlisted_results(self) -> list[Result]:
+        """Return the results of which no job was found."""
+        listed = {one.job.own_id for one in self.jobs}
+        return [result for result in self.results if result.job_id not in listed]
+
+    @property
     def now(self) -> int:
         return max((part.now for part in self._parts), default=0)
 

@@ -120,7 +120,9 @@ def _is_told_by_a_tab(row: Group) -> bool:
     """Whether the finding says no more than the counts and reasons under a tab."""
     if row.died_together or row.failing_deliveries:
         return False
-    return row.state == "dying" or (row.state == "failing" and row.delayed > 0)
+    if row.state == "dying":  # Other tasks may be failing under Retrying.
+        return not row.delayed
+    return row.state == "failing" and row.delayed > 0
 
 
 def _notes(queue: QueueView, row: Group, *, has_answer: bool) -> Iterator[str]:

@@ -134,7 +134,9 @@ def record_timeline(job: Job, now: int) -> Timeline:
         title = "Redelivery to success"
         timeline.notes.append("A record keeps no times from before the last redrive.")
     elif enqueued := enqueued_at(job.id, now):
-        rows.append(_row(_WAITED, Bar(enqueued, delivered, "waiting", is_wait=True)))
+        # A record of 0.7.0 does not tell if the job was a dead letter in that time.
+        wait = Bar(enqueued, delivered, "waiting", is_wait=True)
+        rows.append(_row("Until this delivery", wait))
     has_waits = job.attempts > 1 or job.field(b"steps")
     row = _row(title, Bar(delivered, job.since, SUCCEEDED))
     rows.append(replace(row, aside="with its waits" if has_waits else ""))

@@ -292,3 +292,15 @@ def test_only_a_record_tells_of_redrives_by_its_field(reader, redis):
 
     assert "redriven" not in reader.get(f"{PAGE}&tab=running").text
     assert "1 of 5 redriven 2" in reader.get(f"{PAGE}&tab=succeeded").text
+
+
+@pytest.mark.usefixtures("mail")
+def test_new_dead_letters_do_not_hide_a_task_that_is_retrying(reader, redis):
+    add(redis, "ann", "FATAL")
+    for to in ("bob", "cid"):
+        retrying(redis, to, task="bill")
+
+    page = reader.get(PAGE)
+
+    assert tabs(page)[1] == "dead"
+    assert re.search(r"bill has been failing since [\d :-]+: OSError: down", page.text)
