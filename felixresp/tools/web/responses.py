@@ -113,7 +113,9 @@ class Responses:
     ) -> web.Response:
         context = {"message": message, "elsewhere": message.elsewhere}
         now, reload_s = self._clock.wall_ms(), message.reload_s
-        page = Page("message.html", context, now, message.status, reload_s=reload_s)
+        page = Page(
+            "message.html", context, now, message.status, reload_s or 0, reload_s
+        )
         return self.show(request, session, page)
 
     def _redirect(self, session: Session, to: Redirect) -> web.Response:

@@ -40,7 +40,7 @@ class Message:
     title: str
     text: str = ""
     code: str = ""  # The server's error text, or a flag to type.
-    reload_s: int | None = None
+    reload_s: int | None = None  # Delay until it is tried again.
     elsewhere: Sequence[Database] = ()  # Other databases in which to look.
 
 
