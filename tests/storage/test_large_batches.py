@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
+from threading import current_thread, main_thread
 from unittest.mock import AsyncMock
 
 import pytest
@@ -77,9 +77,10 @@ class DyingDisk(Disk):
     writes_left = -1
 
     def write(self, file: int, data: bytes, offset: int) -> None:
-        self.writes_left -= 1
-        if not self.writes_left:
-            raise Killed
+        if current_thread() is main_thread():  # Another one preallocates segments.
+            self.writes_left -= 1
+            if not self.writes_left:
+                raise Killed
         super().write(file, data, offset)
 
 
@@ -94,7 +95,7 @@ def test_a_crash_between_two_pieces_leaves_none(
     harness.make_segments()
     before, disk.writes_left = harness.describe(), 50
 
-    with suppress(Killed):
+    with pytest.raises(Killed):
         commit_large(harness)
     harness.crash()
 
