@@ -196,6 +196,7 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
         "visibility-set": 0,
         "chosen-settings": [],
         "measured": None,
+        "history-length": 0,
     }
     assert oldest == {
         "id": "1-1",
@@ -210,7 +211,7 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
 def test_a_description_is_a_map_in_resp3(pending: Driver) -> None:
     wire = encode(pending.run("XGROUP DESCRIBE s g"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%38\r\n$4\r\nhead\r\n$3\r\n3-1\r\n")
+    assert wire.startswith(b"%39\r\n$4\r\nhead\r\n$3\r\n3-1\r\n")
     assert b"$14\r\noldest-pending\r\n%5\r\n$2\r\nid\r\n" in wire
 
 

@@ -125,7 +125,11 @@ def test_a_record_has_its_first_wait_unless_it_was_redriven(job, redis, more):
     page = job.reader.get("/entry?key=pay&id=done")
 
     assert state_on(page) == "Succeeded"
-    assert (WAITED in page.text, "redrive" in page.text) == (not more, bool(more))
+    assert ("Until this delivery" in page.text) == (not more)
+    assert ("redrive" in page.text) == bool(more)
+    assert (
+        WAITED not in page.text
+    )  # A record of 0.7.0 may hide a time as a dead letter.
     assert re.search("to success.* 2 s <i>a", page.text)
 
 
