@@ -212,7 +212,7 @@ class TestOneWorker:
         assert (letter["attempts"], result.state) == (1, "FAILURE")
         with Reader(server.url) as reader:
             page = reader.get("/dead?key=celery&group=workers")
-        assert 'read("file")' in page.text
+        assert page.calls == ['read("file")']
 
         shop.release("file")
         shop.client.execute_command("XDLQ REDRIVE celery workers ALL")

@@ -38,7 +38,7 @@ async def refused_listing(
     run = visit.session.server.run
     sampled, covered = retry_sample(queue.described)
     context = {
-        "error": error,
+        "error": str(error),
         "retries": (await run(count_retries(sampled, queue.group)))[:_REASONS],
         "retries_covered": covered,
         "timetable": await run(read_schedules(queue.found.queue)),
