@@ -50,6 +50,11 @@ def timestamp(ms: int, now_ms: int) -> str:
     return then.strftime(f"{_DAY} {_TIME}")
 
 
+def to_minute(ms: int, now_ms: int) -> str:
+    """Format a time like ``timestamp``, without its seconds."""
+    return timestamp(ms, now_ms)[:-3]
+
+
 def _utc(ms: int) -> datetime:
     """Convert to a datetime, clamped to the range that it supports."""
     seconds = min(max(0, ms // 1000), _LATEST_S)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from felixresp.engine.groups.dlq.reasons import masked
 from felixresp.job_format import GROUP
 from felixresp.text.escaping import printable, reason_line
-from felixresp.text.formatting import age, counted, number, timestamp
+from felixresp.text.formatting import age, counted, number, to_minute
 from felixresp.tools.queries.reports.task_stats import TaskRow, Tasks
 
 _RESET = "the last start or failover"
@@ -41,7 +41,7 @@ def tasks_headline(found: Tasks, queue: bytes | None = None) -> str:
 def tasks_period(found: Tasks) -> str:
     """Say what the figures cover."""
     why = "" if found.is_whole_day or not found.rows else f", {_RESET}"
-    text = f"Counted since {_minute(found.since, found.now)} UTC{why}."
+    text = f"Counted since {to_minute(found.since, found.now)} UTC{why}."
     if not found.shards_down:
         return text
     down = counted(found.shards_down, "shard is", "shards are")
@@ -53,10 +53,10 @@ def outage_period(row: TaskRow, now: int) -> str:
     outage = row.outage
     if outage is None:
         return ""
-    since = _minute(outage.since, now)
+    since = to_minute(outage.since, now)
     if not outage.is_over:
         return f"Failing since {since}"
-    return f"Failed from {since} to {_minute(outage.until, outage.since)}"
+    return f"Failed from {since} to {to_minute(outage.until, outage.since)}"
 
 
 def outage_size(row: TaskRow, now: int) -> str:
@@ -87,7 +87,3 @@ def duration(ms: int | None) -> str:
         if ms < unit_ms * below:
             return f"{ms / unit_ms:.2g} {name}"
     return f"{ms / 3_600_000:.2g} h" if ms < 48 * 3_600_000 else age(ms, 1)
-
-
-def _minute(ms: int, now: int) -> str:
-    return timestamp(ms, now)[:-3]

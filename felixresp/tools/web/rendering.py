@@ -92,6 +92,7 @@ _FILTERS: dict[str, Callable[..., object]] = {
     "reason": escaping.reason_line,
     "text": escaping.printable,
     "timestamp": formatting.timestamp,
+    "to_minute": formatting.to_minute,
     "url_name": name_in_url,
     "value": read_value,
 }

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from felixresp.client.errors import ReplyError
 from felixresp.job_format import queue_of
-from felixresp.text.formatting import age, number, timestamp
+from felixresp.text.formatting import age, number, to_minute
 from felixresp.tools.display.diagnosis import (
     finding,
     group_badge,
@@ -155,7 +155,7 @@ def _tabs(
         "running": row.longest_run and f"longest {age(row.longest_run, 1)}",
         "dead": row.dead_hour and f"last hour: {number(row.dead_hour)}",
         SUCCEEDED: figures.history_since
-        and f"since {timestamp(figures.history_since, now)[:-3]}",
+        and f"since {to_minute(figures.history_since, now)}",
     }
     counts: dict[str, int | None] = {**queue.counts}
     counts.setdefault(SUCCEEDED, None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from felixresp.text.formatting import counted, number, timestamp
+from felixresp.text.formatting import counted, number, to_minute
 from felixresp.tools.display.scheduling import backlog_note
 from felixresp.tools.queries.overview import Group, Stream
 
@@ -68,4 +68,4 @@ def queue_notes(queue: Stream, now: int) -> Iterator[str]:
         yield "backlog full"
     if queue.cron_schedules:
         is_next = queue.next_due and not queue.scheduled
-        yield f"cron, due {timestamp(queue.next_due, now)[:-3]}" if is_next else "cron"
+        yield f"cron, due {to_minute(queue.next_due, now)}" if is_next else "cron"
