@@ -12,9 +12,11 @@ from felixresp.client.partitions import partition_keys
 from felixresp.engine.groups.stats.overview import STATES
 from felixresp.tools.queries import queues
 from felixresp.tools.web.dead_letters import search
+from felixresp.tools.web.links import name_in_url
 from tests.shards.nodes import Node
 from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S
+from tests.tools.web.job_page import state_on
 
 LOOK = 3
 KEYS = partition_keys("mail", 8)
@@ -121,7 +123,11 @@ def test_reasons_of_retries_are_added_up_to_a_limit(mail, monkeypatch):
 
     assert "(5 of them)" in page.text
     assert "Only 5 jobs were counted." in mail.call("explain mail")
-    assert "Retrying" in mail.page(page.links["timeout"]).text
+    assert state_on(mail.page(page.links["timeout"])) == "Retrying"
+    mail.restrict("~* +@all")
+    listed = mail.page(mail.page("/queue?key=mail").links["timeout"])
+    assert sorted(listed.entries) == ["1-0"] * 3 + ["2-0"] * 2 + ["3-0"]
+    assert f"key={name_in_url(KEYS[2].encode())}&amp;group=g&amp;id=3-0" in listed.html
 
 
 def test_programs_still_get_streams(mail):
