@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import signal
 import subprocess
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import NoReturn
 
-from felixresp.cli.failures import raise_on_signals
+from felixresp.cli.failures import Terminated
 from felixresp.cli.temporary_server import (
     DidNotStart,
     plain_environment,
@@ -25,17 +26,29 @@ def running_shop() -> Iterator[str]:
 
     The caller must exit afterwards, because the signals that stop it stay ignored.
     """
-    raise_on_signals()
-    signal.signal(signal.SIGHUP, lambda *_: signal.raise_signal(signal.SIGTERM))
-    with ExitStack() as stack:
-        try:
-            port = stack.enter_context(temporary_server(*_SERVER_FLAGS))
-            url = f"redis://127.0.0.1:{port}"
-            stack.enter_context(_shop_process(url))
-            yield url
-        finally:  # A second Ctrl-C must not cut the cleanup short.
-            for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-                signal.signal(number, signal.SIG_IGN)
+    # An exception amid a start would leave a process that nothing waits for.
+    deferred: list[int] = []
+    _on_stop_signals(lambda number, _: deferred.append(number))
+    with temporary_server(*_SERVER_FLAGS) as port:
+        url = f"redis://127.0.0.1:{port}"
+        with _shop_process(url):
+            try:
+                _on_stop_signals(_interrupt)
+                if deferred:
+                    signal.raise_signal(deferred[0])
+                yield url
+            finally:
+                _on_stop_signals(signal.SIG_IGN)
+
+
+def _on_stop_signals(handler: Callable[[int, object], None] | signal.Handlers) -> None:
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, handler)
+
+
+def _interrupt(number: int, _frame: object) -> NoReturn:
+    _on_stop_signals(signal.SIG_IGN)  # A second Ctrl-C must not cut the cleanup short.
+    raise KeyboardInterrupt if number == signal.SIGINT else Terminated
 
 
 @contextmanager

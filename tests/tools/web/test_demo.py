@@ -142,11 +142,12 @@ def test_ctrl_c_during_the_start_leaves_nothing(
     tmp_path: Path, started_processes: int
 ) -> None:
     with started(tmp_path) as demo:
-        until(lambda: any((tmp_path / "tmp").iterdir()))
         until(lambda: len(children(demo.pid)) >= started_processes)
+        own = {str(pid) for pid in children(demo.pid)}
 
         until(lambda: demo.send_signal(signal.SIGINT) or demo.poll() is not None)
 
+        assert own.isdisjoint(processes(tmp_path))
         assert ended(demo, tmp_path)[1] == ""
 
 
