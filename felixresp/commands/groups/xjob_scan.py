@@ -38,6 +38,7 @@ _NODE_COST, _ENTRY_COST, _ID_COST = 4096, 256, 16
 PATTERN_COST = 8192
 _TASK_BYTES = 1000
 _PENDING_STEP = 1000
+_RANKING_STEP = 64 * 1024  # Most pages are ruled out at once, so a step takes many.
 _SORTED_MAX = 10_000  # Sorting more IDs would stall other clients.
 _POSITION_BITS, _DUE_SHIFT = 8, 136
 
@@ -240,14 +241,18 @@ class ScanByDue(Scan):
         super().__init__(position, state, filter_, count)
         self._next_page: EntryID | None = 0  # None once the pass is over.
         self._ranks: list[int] = []
+        self._high_ms = NEVER  # The due time of the last rank, once there are enough.
 
     def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:  # noqa: ARG002
         pages = _pages(stream)
         if self._next_page is not None:
-            at = _page_from(pages, self._next_page)
-            self._next_page = pages[at].node.first + 1 if at < len(pages) else None
-            if at < len(pages):
-                self._rank(pages[at], start)
+            at, step_end = _page_from(pages, self._next_page), self.work + _RANKING_STEP
+            while at < len(pages) and self.work < step_end:
+                if pages[at].due_ms < self._high_ms:
+                    self._rank(pages[at], start)
+                self.work += _ENTRY_COST
+                at += 1
+            self._next_page = pages[at].node.first if at < len(pages) else None
             return ()
         jobs = self._read(stream, self._ranks[0]) if self._ranks else ()
         del self._ranks[:1]
@@ -257,11 +262,7 @@ class ScanByDue(Scan):
 
     def _rank(self, page: Page, start: int) -> None:
         """Keep one rank more than is wanted: the position of the next scan."""
-        ranks, low_ms = self._ranks, start >> _DUE_SHIFT
-        high_ms = ranks[-1] >> _DUE_SHIFT if len(ranks) > self.wanted else NEVER
-        self.work += _ENTRY_COST
-        if page.due_ms >= high_ms:
-            return
+        ranks, low_ms, high_ms = self._ranks, start >> _DUE_SHIFT, self._high_ms
         first = page.node.first << _POSITION_BITS
         found = [
             due_ms << _DUE_SHIFT | first | position
@@ -272,6 +273,8 @@ class ScanByDue(Scan):
         if found := [rank for rank in found if rank >= start]:
             self.work += _ID_COST * len(ranks)
             self._ranks = sorted(ranks + found)[: self.wanted + 1]
+            if len(self._ranks) > self.wanted:
+                self._high_ms = self._ranks[-1] >> _DUE_SHIFT
 
     def _read(self, stream: Stream, rank: int) -> Sequence[Job]:
         """The entry of this rank, unless it has left meanwhile. Raises NotResident."""
