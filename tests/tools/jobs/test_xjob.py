@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from felixresp.commands.groups import xjob, xjob_batch
+from felixresp.commands.groups import xjob, xjob_batch, xjob_scan
 from tests.commands.driver import Driver
 from tests.support.replies import as_dict
 
@@ -101,8 +101,10 @@ def test_pages_agree_with_xexplain(driver, seed):
         assert ids(driver, state, f"COUNT {seed + 1}") == expected
 
 
+@pytest.mark.parametrize("step", [1, xjob_scan._RANKING_STEP])
 @pytest.mark.parametrize("count", [1, 4, 100])
-def test_scheduled_jobs_come_soonest_first(driver, count):
+def test_scheduled_jobs_come_soonest_first(driver, monkeypatch, count, step):
+    monkeypatch.setattr(xjob_scan, "_RANKING_STEP", step)
     chance = random.Random(count)
     delays = [1000 * chance.randint(1, 9) for _ in range(40)]
     tickets = [driver.show(f"XADD s * due +{delay}") for delay in delays]
