@@ -59,6 +59,7 @@ from felixresp.job_format import (
     ID_FIELDS,
     job_id_of,
     name_key,
+    read_name_value,
     result_key,
     time_of,
 )
@@ -249,8 +250,9 @@ class _Search:
             self._work += 1
             key = name_key(stream.key.decode(_TEXT), task, self._id).encode(_TEXT)
             if isinstance(value := ctx.keyspace.get(ctx.client.db, key), String):
-                job_id = value.data.partition(b" ")[2].removesuffix(b" scheduled")
-                self._add_result(stream.key, _result_key(stream.key, job_id))
+                _, job_id, _ = read_name_value(value.data.decode(_TEXT))
+                stored_at = _result_key(stream.key, job_id.encode(_TEXT))
+                self._add_result(stream.key, stored_at)
 
     def _add_cancelling(self, stream: Stream) -> None:
         """Search the claims for a cancelling job, which has left its stream."""

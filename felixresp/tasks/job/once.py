@@ -13,7 +13,7 @@ from redis.exceptions import NoPermissionError, ResponseError
 
 from felixresp.client.partitions import partition_for
 from felixresp.client.round_trips import Command
-from felixresp.job_format import name_key
+from felixresp.job_format import name_key, read_name_value
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.job.job import Job, StoredName
 from felixresp.tasks.queues import side_key_rule
@@ -85,10 +85,9 @@ def add_command(stream: str, call: Call[Any], xadd_words: Command) -> Command:
 
 def named_job(task: Task[..., R], stream: str, name: str, value: str) -> Job[R]:
     """Return the job of a name's value, which is also the reply of XADDONCE."""
-    entry_id, _, note = value.partition(" ")
-    job_id = note.removesuffix(" scheduled")
+    entry_id, job_id, was_scheduled = read_name_value(value)
     stored = StoredName(_name_key(stream, task.name, name), value)
-    return Job(task, job_id, (stream, entry_id), may_move=job_id != note, name=stored)
+    return Job(task, job_id, (stream, entry_id), may_move=was_scheduled, name=stored)
 
 
 def find(task: Task[..., R], name: str) -> Job[R] | None:
