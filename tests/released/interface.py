@@ -51,6 +51,7 @@ _TASK_OPTIONS = {
 # The reference of the Python API, by module. A class stands for its methods too.
 _REFERENCE = {
     "celery": "configure",
+    "pytest_plugin": "Clock.advance",
     "tasks": "App Backoff Backoff.__call__ Job Retry Task TaskContext"
     " current_job outbox_sql",
     "tasks.django.backend": "FelixrespBackend Task",

@@ -239,3 +239,29 @@ def order(number: int) -> int:
 
 def order_once(number: int):
     return order.using(once=f"order-{number}", once_for=YEAR).enqueue(number)
+
+
+# --- Since 0.8.0.
+
+
+@app.task(max_attempts=1)
+def limited() -> None:
+    """It was told to wait, which has not used its only attempt."""
+    note(f"limited {'waits' if RECORDING else 'ends'} in {current_job().attempt}")
+    if RECORDING:
+        raise Retry(YEAR, counts=False)
+
+
+@app.task(queue="parts")
+def label(n: int) -> str:
+    note(f"label {n}")
+    return f"label-{n}"
+
+
+@app.task
+def starter() -> None:
+    """Suspended after a step that has stored a job, which has not run."""
+    job = current_job()
+    started = job.step("start", label.enqueue, 7)
+    job.wait_for("go", bool, timeout=YEAR)
+    note(f"starter ends with {started.result(timeout=YEAR.total_seconds())}")

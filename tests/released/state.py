@@ -58,6 +58,8 @@ def deliveries(wire: Wire) -> Iterator[str]:
         if wire.call("EXISTS", f"{part}-spared"):  # Since 0.5.0.
             yield from _dead_letters(wire, part)
             yield from _cancelling(wire, f"{part}-cancelling")
+        if wire.call("EXISTS", f"{part}-nodes"):  # Since 0.8.0.
+            yield from _shared_nodes(wire, f"{part}-nodes")
         for key in (f"{part}-redriven", f"{part}-switched"):
             if wire.call("EXISTS", key):  # Since 0.6.0.
                 yield f"{key} delivers {_poll(wire, key)}"
@@ -93,6 +95,14 @@ def _once_and_history(wire: Wire, key: str) -> Iterator[str]:
     yield from ask(wire, f"XLEN {key}")
     yield from ask(wire, f"XRANGE {{{key}}}:felixresp-history - +")
     yield from ask(wire, f"XGROUP CONFIG GET {key} g poison-isolation")
+
+
+def _shared_nodes(wire: Wire, key: str) -> Iterator[str]:
+    wire.call("XDLQ", "REDRIVE", key, "g", "ALL")
+    read = "XREADGROUP", "GROUP", "g", "next", "COUNT", 99, "STREAMS", key, ">"
+    while reply := wire.call(*read):
+        for id_, fields in reply[0][1]:
+            yield f"{key} delivers {id_} {sha256(b'|'.join(fields)).hexdigest()[:16]}"
 
 
 def _ids(wire: Wire, key: str) -> list[bytes]:

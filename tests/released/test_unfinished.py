@@ -34,6 +34,7 @@ BEGUN = {
         *("detour looks", "detour fetches", "advised charges", "advised releases"),
     ],
     "0.7.0": ["order 1 pays", "order 2 pays"],
+    "0.8.0": ["limited waits in 1"],
 }
 FINISHED = {
     "0.4.0": ["approved by ann", "celery waited", "mail to bob", "total 30"],
@@ -46,13 +47,14 @@ FINISHED = {
         "advised ends",
     ],
     "0.7.0": ["order 2 ends"],
+    "0.8.0": ["limited ends in 1", "label 7", "starter ends with label-7"],
 }
 SUSPENDED = (
     *("saga", "parallel", "parent", "joined"),
-    *("patient", "again", "detour", "order"),
+    *("patient", "again", "detour", "order", "starter"),
 )
 STATUSES = {
-    **dict.fromkeys((*SUSPENDED, "advised"), "SUCCESSFUL"),
+    **dict.fromkeys((*SUSPENDED, "advised", "limited"), "SUCCESSFUL"),
     "hang": "CANCELLED",
     "code": "FAILED",
 }
@@ -111,6 +113,9 @@ def test_unfinished_jobs_finish_and_no_step_runs_twice(archive, tmp_path, monkey
             assert shop["order_once"](1).state() == "succeeded"
             assert shop["order"].find("order-1").return_value == 1
             assert len(succeeded_orders(server.url)) == 1
+        if "limited" in ids and job("limited").state() == "suspended":  # For a year.
+            run = Calls(server.url)("jobs", "run", "default", ids["limited"], "--yes")
+            assert run.returncode == 0, run.stderr
         if ids:
             redrive = Calls(server.url)("dead", "redrive", "default", "--all", "--yes")
             assert "--include-orphans" in redrive.stdout + redrive.stderr

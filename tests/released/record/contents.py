@@ -10,7 +10,7 @@ from typing import Any
 
 from felixresp.tasks import App
 from tests.released.state import FULL_RULES, SCRIPT
-from tests.support.wire import Wire
+from tests.support.wire import Wire, named
 
 YEAR_MS = 365 * 86_400_000
 DECADE_MS = 10 * YEAR_MS
@@ -31,6 +31,7 @@ def fill(wire: Wire, url: str) -> None:
     _endings(wire, "saved")
     _leases(wire, "saved")
     _once_and_history(wire, "saved")
+    _shared_nodes(wire, "saved")
     _large_entries(wire, dice)
     _do(wire, "XADD once IDMP producer order-1 * f v")
     _do(wire, "SETBIT bits 1000 1")
@@ -43,6 +44,7 @@ def fill(wire: Wire, url: str) -> None:
     _endings(wire, "journaled")
     _leases(wire, "journaled")
     _once_and_history(wire, "journaled")
+    _shared_nodes(wire, "journaled")
 
 
 def fill_rates(wire: Wire) -> None:
@@ -257,3 +259,17 @@ def _once_and_history(wire: Wire, part: str) -> None:
     _do(wire, f"XPOLL {key} g w COUNT 1")
     finish = f"XJOB FINISH {key} g {{{key}}}:felixresp-history 100 1-0"
     assert _do(wire, finish, '"paid"', "") == [1, None]
+
+
+def _shared_nodes(wire: Wire, part: str) -> None:
+    """A queue whose jobs of 2 KB share stream nodes. A dead letter keeps the first
+    node, the second is finished, the third is partly finished, and the last is open."""
+    key = f"{part}-nodes"
+    _group(wire, key, "max-attempts 1")
+    _do(wire, f"XCFGSET {key} RETENTION QUEUE")
+    for number in range(1, 36):
+        _do(wire, f"XADD {key} {number}-0 data", f"{number:04}" * 500)
+    assert named(_do(wire, f"XINFO STREAM {key}"))["radix-tree-keys"] <= 5
+    ids = [job[0] for job in _do(wire, f"XPOLL {key} g w COUNT 20")]
+    _do(wire, f"XNACK {key} g FATAL IDS 1", ids.pop(2))
+    assert _do(wire, f"XACK {key} g", *ids) == len(ids)

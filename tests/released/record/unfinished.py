@@ -75,7 +75,8 @@ def _enqueue(shop: dict[str, Any], directory: Path) -> dict[str, Any]:
     runpy.run_path(str(HERE / "celery_shop.py"))["legacy"].delay("waited")
     shop["total"].enqueue()
     (directory / "approval").write_text(shop["approval"].enqueue().id)
-    unnamed = [name for name in (*SUSPENDED, "advised") if name != "order"]
+    names = *SUSPENDED, "advised", "limited"
+    unnamed = [name for name in names if name != "order"]
     jobs = {name: shop[name].enqueue() for name in unnamed}
     shop["order_once"](1)
     jobs["order"] = shop["order_once"](2)
@@ -89,7 +90,7 @@ def _wait_until_suspended(jobs: dict[str, Any], wire: Wire, url: str) -> None:
     steps = [f"{{default}}:result:{jobs[name].id}:steps" for name in SUSPENDED]
     until(lambda: all(wire.call("HEXISTS", key, "began:go") for key in steps))
     listing = "jobs", "list", "default", "--state", "suspended", "--json"
-    suspended = *SUSPENDED, "total", "approval"
+    suspended = *SUSPENDED, "total", "approval", "limited"
     until(lambda: len(Calls(url).lines(*listing)) == len(suspended))
 
 
