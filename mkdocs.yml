@@ -149,6 +149,7 @@ nav:
       - reference/compatibility.md
       - reference/performance.md
   - Upgrading from:
+      - upgrading/from-0.8.md
       - upgrading/from-0.7.md
       - upgrading/from-0.6.md
       - upgrading/from-0.5.md

@@ -36,7 +36,7 @@ from tests.support.server_process import (
 )
 from tests.support.waiting import until
 
-LAST_RELEASE = "cdbdd8632497c3d630ab20ddb2a6f30cabbfdec5"  # 0.7.0
+LAST_RELEASE = "eb14d7645da846fc35782f0c9af1b0b2867dd179"  # 0.8.0
 NO_WINDOWS_RELEASE = "e06baec64e351abade676db7a79678ff44333c87"  # 0.4.0
 FORMAT_2_RELEASE = "ff5d7148b669812ea2ff1eca8b1a0e0d618f1056"  # 0.3.0
 FORMAT_1_RELEASE = "fbdb3e1934ca429b25f64cb1857f998a9551872b"  # 0.2.0
