@@ -79,11 +79,15 @@ class DataError(StartError):
     """The store is damaged or unreachable, which stops no other shard."""
 
 
-def run(settings: Settings, announce: Callable[[str], object]) -> None:
+def run(
+    settings: Settings,
+    announce: Callable[[str], object],
+    clock: SystemClock | None = None,
+) -> None:
     """Serve until SIGTERM, SIGINT or SHUTDOWN. Raises StartError."""
     logging.getLogger().addHandler(LogHandler())
     with asyncio.Runner(loop_factory=Loop) as runner:
-        runner.run(serve(settings, announce))
+        runner.run(serve(settings, announce, clock=clock))
 
 
 async def serve(
@@ -91,11 +95,12 @@ async def serve(
     announce: Callable[[str], object],
     shard: OwnShard | None = None,
     on_ready: Callable[[Server], object] = lambda _: None,
+    clock: SystemClock | None = None,
 ) -> None:
     """The body of ``run``, and of a shard's process."""
     loop = asyncio.get_running_loop()
     ping_watchdog(loop)
-    clock = SystemClock()
+    clock = clock or SystemClock()
     began_ns = clock.ns()
     try:
         certificates = None

@@ -6,16 +6,17 @@ imports are deferred until a test requests a fixture.
 
 from __future__ import annotations
 
+import os
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import pytest
 
-from felixresp.client.errors import FatalError, ReplyError
 from felixresp.system.extras import install_hint
 from felixresp.system.support import IS_POSIX
 
@@ -24,38 +25,89 @@ if TYPE_CHECKING:
 
     from felixresp.tasks import App
     from felixresp.tasks.testing import InlineWorker
+    from felixresp.testing.control import Control
 
-# Test data need not be durable, and should use little disk space.
-_FLAGS = (
-    "--durability=none",
-    "--journal-segment-bytes=1mb",
-    "--checkpoint-bytes=1mb",
-)
 _TIMEOUT_S = 60
 _NO_LIBRARY = f"felixresp_client needs redis-py: {install_hint('tools')}"
 _NO_SERVER = (
     "felixresp's server needs Linux or macOS; on Windows, run the tests in WSL, or"
     " override the fixture felixresp_server with the URL of a server for tests only"
 )
+_NO_RESTART = (
+    "felixresp_restart cannot restart a server that it has not started: let"
+    " felixresp_server give the url of a felixresp.testing.Server"
+)
 _teardowns: dict[object, ExitStack] = {}  # By running test.
+_early_urls: dict[pytest.Config, str] = {}  # Of the runs with felixresp_env.
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    text = "environment variables that get the test server's URL before any import"
+    parser.addini("felixresp_env", text, type="args")
+
+
+# As a wrapper it runs before pytest-django imports the settings in this hook.
+@pytest.hookimpl(hookwrapper=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Iterator[None]:
+    if names := early_config.getini("felixresp_env"):
+        _start_early(early_config, names)
+    yield
+
+
+def _start_early(config: pytest.Config, names: list[str]) -> None:
+    from felixresp.testing import Server, ServerError  # noqa: PLC0415
+
+    try:
+        server = Server()
+    except ServerError as error:
+        msg = f"felixresp_env: {error}"
+        raise pytest.UsageError(msg) from None
+    config.add_cleanup(server.close)
+    _early_urls[config] = server.url
+    config.add_cleanup(partial(_early_urls.__delitem__, config))
+    patch = pytest.MonkeyPatch()
+    config.add_cleanup(patch.undo)
+    for name in names:
+        patch.setenv(name, server.url)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Stop a run whose application may have got a real server, despite the setting."""
+    for name in config.getini("felixresp_env"):
+        if config not in _early_urls:
+            msg = (
+                "felixresp_env needs the plugin before any conftest.py: add"
+                " -p felixresp.pytest_plugin to addopts"
+            )
+            raise pytest.UsageError(msg)
+        if not os.environ.get(name, "").startswith(_early_urls[config]):
+            msg = (
+                f"felixresp_env has set {name}, but a conftest.py, a plugin or a .env"
+                " file has changed it: set it in only one place"
+            )
+            raise pytest.UsageError(msg)
 
 
 @pytest.fixture(scope="session")
-def felixresp_server() -> Iterator[str]:
+def felixresp_server(pytestconfig: pytest.Config) -> Iterator[str]:
     """Start a server for the whole test session, and give its URL.
 
     Use it in your own fixtures of a wider scope. It never empties the server. The
-    server listens on a free port, and each pytest-xdist process has its own.
+    server listens on a free port, and each pytest-xdist process has its own. With
+    ``felixresp_env`` in pytest's settings, it is the server in those variables.
 
     The server needs Linux or macOS. On Windows, override this fixture with the URL of a
     server that is for tests only, since the other fixtures empty it.
     """
     if not IS_POSIX:
         pytest.fail(_NO_SERVER, pytrace=False)
-    from felixresp.cli.temporary_server import temporary_server  # noqa: PLC0415
+    if pytestconfig in _early_urls:
+        yield _early_urls[pytestconfig]
+        return
+    from felixresp.testing import Server  # noqa: PLC0415
 
-    with temporary_server(*_FLAGS) as port:
-        yield f"redis://127.0.0.1:{port}"
+    with Server() as server:
+        yield server.url
 
 
 @pytest.fixture
@@ -149,12 +201,11 @@ def felixresp_clock(felixresp_url: str, request: pytest.FixtureRequest) -> Clock
         ```
     """
     teardown = _teardown(request)
-    server = _Connection(felixresp_url, teardown)
-    server.send(("DEBUG", "ADVANCE", 0))  # Only a server that accepts this is emptied.
-    # In a transaction, because a worker that is left running creates its stream again.
-    reset = ("MULTI",), ("FLUSHALL",), ("DEBUG", "ADVANCE", "RESET"), ("EXEC",)
-    teardown.callback(server.send, *reset)
-    return Clock(server)
+    control = _control(felixresp_url, teardown)
+    with _failing_the_test():
+        control.require_test_server()  # No other server is emptied.
+    teardown.callback(control.reset)
+    return Clock(control)
 
 
 @pytest.fixture
@@ -177,24 +228,47 @@ def felixresp_settings(
         ```
     """
     teardown = _teardown(request)
-    server = _Connection(felixresp_url, teardown)
+    control = _control(felixresp_url, teardown)
 
     def change(**settings: object) -> None:
         texts = {name.replace("_", "-"): _text(one) for name, one in settings.items()}
         if texts:
-            earlier = server.send(("CONFIG", "GET", *texts))
             words = [word for pair in texts.items() for word in pair]
-            server.send(("CONFIG", "SET", *words))
-            teardown.callback(server.send, ("CONFIG", "SET", *earlier))
+            with _failing_the_test():
+                earlier = control.send(("CONFIG", "GET", *texts))
+                control.send(("CONFIG", "SET", *words))
+            teardown.callback(control.send, ("CONFIG", "SET", *earlier))
 
     return change
+
+
+@pytest.fixture
+def felixresp_restart(felixresp_url: str) -> Callable[[], None]:
+    """Give a function that crashes the test server, and starts it again.
+
+    It is the server's ``Server.restart``. If you override ``felixresp_server``, give
+    the ``url`` of a ``Server``.
+
+    Examples:
+        ```python
+        def test_a_job_survives_a_crash(felixresp_client, felixresp_restart):
+            felixresp_client.xadd("mail", {"to": "ann"})
+            felixresp_restart()
+            assert felixresp_client.xlen("mail") == 1
+        ```
+    """
+    from felixresp.testing.server import running  # noqa: PLC0415
+
+    if felixresp_url not in running:
+        pytest.fail(_NO_RESTART, pytrace=False)
+    return running[felixresp_url].restart
 
 
 class Clock:
     """Moves the test server's clock. The fixture ``felixresp_clock`` creates it."""
 
-    def __init__(self, server: _Connection) -> None:
-        self._server = server
+    def __init__(self, control: Control) -> None:
+        self._control = control
 
     def advance(self, seconds: float | timedelta) -> None:
         """Move the server's clock ahead, in one step.
@@ -209,36 +283,27 @@ class Clock:
         Raises:
             ValueError: The time is negative.
         """
-        if isinstance(seconds, timedelta):
-            seconds = seconds.total_seconds()
-        if seconds < 0:
-            msg = f"the clock cannot go back: {seconds} s is negative"
-            raise ValueError(msg)
-        self._server.send(("DEBUG", "ADVANCE", round(seconds * 1000)))
+        with _failing_the_test():
+            self._control.advance(seconds)
 
 
-class _Connection:
+def _control(url: str, teardown: ExitStack) -> Control:
     """Lasts until the teardown, so that a password that the test sets does not lock it
     out. It needs no redis-py."""
+    from felixresp.testing.control import control_of  # noqa: PLC0415
 
-    def __init__(self, url: str, teardown: ExitStack) -> None:
-        from felixresp.system.interpreter import standard_library_first  # noqa: PLC0415
+    return teardown.enter_context(control_of(url))
 
-        with standard_library_first():
-            from felixresp.tools.queries.connection import Client  # noqa: PLC0415
 
-        self._client = Client(url)
-        teardown.callback(self._client.close)
+@contextmanager
+def _failing_the_test() -> Iterator[None]:
+    """Report the server's refusal without a traceback."""
+    from felixresp.testing import ServerError  # noqa: PLC0415
 
-    def send(self, *commands: tuple[bytes | str | int, ...]) -> Any:
-        """Return the last reply. An error reply fails the test."""
-        with suppress(FatalError):  # If the server has closed it, it now reconnects.
-            self._client.ask_all([("PING",)])
-        replies = self._client.ask_all(commands)
-        for reply in replies:
-            if isinstance(reply, ReplyError):
-                pytest.fail(f"felixresp refuses: {reply}", pytrace=False)
-        return replies[-1]
+    try:
+        yield
+    except ServerError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
 
 
 def _teardown(request: pytest.FixtureRequest) -> ExitStack:

@@ -15,6 +15,7 @@ import pytest
 import redis
 
 from felixresp.worker import Job
+from tests.docs.support.commands import lines, paste
 from tests.docs.support.pages import NO_SERVER, Page, local
 from tests.support.needs import NODE_MODULES, needs
 from tests.support.repository import ROOT
@@ -116,6 +117,64 @@ def test_it(felixresp_client):
     import queue
     assert felixresp_client.set(queue.NAME, 1)
 """
+READS_AT_IMPORT = "import os\nURL = os.environ['REDIS_URL']\n"
+EARLY_SERVER = """
+import os
+
+import conftest
+import redis
+from django.conf import settings
+
+def test_one(felixresp_client, felixresp_url, felixresp_restart):
+    assert conftest.URL == settings.URL == os.environ["BROKER_URL"] == felixresp_url
+    felixresp_client.set("order", 1)
+    felixresp_restart()
+    with redis.from_url(conftest.URL) as r:
+        assert r.exists("order")
+    with open(os.environ["NOTES"], "a") as notes:
+        notes.write(felixresp_url + "\\n")
+
+test_other = test_one
+"""
+FAILURES = """
+import pytest
+import redis
+
+from felixresp.testing import outage
+
+def test_a_password(
+    felixresp_url, felixresp_clock, felixresp_settings, felixresp_restart
+):
+    felixresp_settings(requirepass="secret", group_max_attempts=2)
+    with outage(felixresp_url):
+        felixresp_clock.advance(60)
+        felixresp_settings(group_mode="redis")
+    felixresp_restart()
+    felixresp_clock.advance(60)
+    with redis.from_url(felixresp_url, password="secret") as r:
+        assert r.info("server")["clock_ahead_ms"] == 120_000
+        assert r.config_get("group-mode") == {"group-mode": "redis"}
+
+def test_the_next(felixresp_client):
+    r = felixresp_client
+    assert not r.info("server").get("clock_ahead_ms")
+    assert r.config_get("group-mode") == {"group-mode": "lease"}
+    assert r.config_get("group-max-attempts") == {"group-max-attempts": "5"}
+    assert len(r.client_list()) == 1
+"""
+OVERRIDDEN = """
+import pytest
+
+from felixresp.testing import Server
+
+@pytest.fixture(scope="session", params=["", "/0"])
+def felixresp_server(request):
+    with Server() as server:
+        yield server.url + request.param
+
+def test_it(felixresp_restart):
+    felixresp_restart()
+"""
 OWNER = """
 from felixresp.cli.temporary_server import temporary_server
 
@@ -161,24 +220,29 @@ def run_tests(text: str, environment: dict[str, str], *options: str) -> str:
 
 
 def test_the_page_shows_tests_that_pass(environment: dict[str, str]) -> None:
-    assert "\n12 passed" in run_tests(EXAMPLE, environment, "-k", "not trio")
+    assert "\n14 passed" in run_tests(EXAMPLE, environment, "-k", "not trio")
 
 
 @needs("node-redis")
 @pytest.mark.slow
 def test_the_page_shows_a_test_in_node(tmp_path: Path) -> None:
     (tmp_path / "jobs.test.js").write_text(*Page("guides/testing.md").blocks("js"))
-    with ServerProcess.start(tmp_path / "data", "--durability", "none") as server:
-        variables = {"NODE_PATH": NODE_MODULES, "REDIS_URL": server.url}
-        for _ in range(2):  # The second run begins with the clock ahead.
-            said = subprocess.check_output(
-                ["node", "--test", "jobs.test.js"],
-                cwd=tmp_path,
-                env=os.environ | variables,
-                text=True,
-                timeout=WAIT_S,
-            )
-            assert "pass 1" in said
+    twice = "node --test && node --test"  # The second begins with the clock ahead.
+
+    said = paste(f"NODE_PATH={NODE_MODULES} felixresp test sh -c '{twice}'", tmp_path)
+
+    assert said.count("pass 1") == 2
+
+
+@pytest.mark.slow
+def test_the_page_shows_a_test_with_unittest(tmp_path: Path) -> None:
+    page = Page("guides/testing.md")
+    (tmp_path / "test_locks.py").write_text(*page.blocks("python", "unittest"))
+    command, _ = lines(*page.blocks("sh", "Other test runners"))
+
+    said = paste(f"{command} 2>&1".replace("python", sys.executable), tmp_path)
+
+    assert "Ran 1 test" in said
 
 
 @needs("node-redis")
@@ -218,6 +282,74 @@ def test_the_next_test_has_the_real_time_and_the_earlier_settings(
 @pytest.mark.slow
 def test_the_other_fixtures_send_no_debug(environment: dict[str, str]) -> None:
     assert "2 passed" in run_tests(NO_DEBUG, environment)
+
+
+@pytest.mark.slow
+def test_the_clock_and_the_settings_outlast_an_outage_and_a_restart(
+    environment: dict[str, str],
+) -> None:
+    said = run_tests(FAILURES, environment)
+
+    assert "\n2 passed in" in said, said
+
+
+@pytest.mark.slow
+def test_a_restart_needs_the_url_of_a_server(environment: dict[str, str]) -> None:
+    said = run_tests(OVERRIDDEN, environment)
+
+    assert "1 passed, 1 error" in said, said
+    assert "give the url of a felixresp.testing.Server" in said
+
+
+@pytest.fixture
+def early(environment: dict[str, str], tmp_path: Path) -> dict[str, str]:
+    """That of a project with felixresp_env, whose REDIS_URL names a real server."""
+    (settings,) = Page("guides/testing.md").blocks("ini")
+    (tmp_path / "pytest.ini").write_text(f"{settings.strip()} BROKER_URL\n")
+    return environment | {"REDIS_URL": NO_SERVER}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("options", "servers"),
+    [((), 1), (("-n2", "--dist=each"), 2)],
+)
+def test_the_server_starts_before_any_import(
+    early: dict[str, str], tmp_path: Path, options: tuple[str, ...], servers: int
+) -> None:
+    for name in ("conftest.py", "site_settings.py"):
+        (tmp_path / name).write_text(READS_AT_IMPORT)
+
+    said = run_tests(EARLY_SERVER, early, "--ds=site_settings", *options)
+
+    assert f"\n{2 * servers} passed" in said, said
+    assert len({*Path(early["NOTES"]).read_text().split()}) == servers
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("os.environ['REDIS_URL'] += '/1'", "1 passed"),
+        ("os.environ['REDIS_URL'] = 'redis://real'", "set it in only one place"),
+    ],
+)
+def test_a_run_stops_if_the_variable_gets_another_server(
+    early: dict[str, str], tmp_path: Path, line: str, expected: str
+) -> None:
+    (tmp_path / "conftest.py").write_text(f"import os\n{line}")
+
+    assert expected in run_tests("def test_it(): pass", early)
+
+
+@pytest.mark.slow
+def test_a_run_stops_if_the_plugin_is_loaded_too_late(
+    early: dict[str, str], tmp_path: Path
+) -> None:
+    (tmp_path / "conftest.py").write_text("pytest_plugins = 'felixresp.pytest_plugin'")
+    early["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+
+    assert "add -p felixresp.pytest_plugin" in run_tests("def test_it(): pass", early)
 
 
 def test_a_job_can_be_made_by_hand() -> None:

@@ -13,6 +13,10 @@ from types import FrameType
 
 # Sent by a closing terminal and by log rotation tools.
 _IGNORED_SIGNALS = ("SIGHUP", "SIGUSR1", "SIGUSR2")
+# Read before main() ignores that signal in any case.
+STARTED_WITH_NOHUP = (
+    hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+)
 
 
 def main(argv: Sequence[str] | None = None) -> int:

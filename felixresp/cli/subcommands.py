@@ -42,6 +42,7 @@ SUBCOMMANDS = {
     "cron": Subcommand("reports.cron", "list cron schedules, or run one now"),
     "web": Subcommand("web", "serve the web dashboard and Prometheus metrics"),
     "ping": Subcommand("ping", "check whether a server is ready for clients"),
+    "test": Subcommand("test.command", "run a test runner beside a temporary server"),
     "copy": Subcommand("copy.command", "copy keys from one running server to another"),
     "backup": Subcommand("backup", "back up a running server to a file"),
     "restore": Subcommand("restore", "restore a backup into an empty store"),

@@ -26,6 +26,7 @@ felixresp_client = pytest_plugin.felixresp_client
 felixresp_worker = pytest_plugin.felixresp_worker
 felixresp_clock = pytest_plugin.felixresp_clock
 felixresp_settings = pytest_plugin.felixresp_settings
+felixresp_restart = pytest_plugin.felixresp_restart
 
 NAMES = {
     name: shows_constructor
@@ -68,7 +69,7 @@ def own_methods(kind: type) -> set[str]:
 def test_every_exported_name_and_its_methods_are_in_the_reference():
     public = {
         f"felixresp.{module}.{name}"
-        for module in ("tasks", "tasks.worker", "worker", "celery")
+        for module in ("tasks", "tasks.worker", "worker", "celery", "testing")
         for name in resolve_name(f"felixresp.{module}").__all__
     }
     fixtures = [name for name in dir(pytest_plugin) if name.startswith("felixresp_")]

@@ -32,7 +32,7 @@ _TOOLS = (
     *("jobs cancel", "jobs enqueue", "jobs list", "jobs run", "jobs show", "pause"),
     *("resume", "shards grow", "shards list", "worker"),
     *("cron list", "cron run", "find", "jobs dead-letter", "jobs summary", "tasks"),
-    *("jobs retry", "repair", "workers"),
+    *("jobs retry", "repair", "test", "workers"),
 )
 _ROUTES = (
     *("", "live", "metrics", "sign-in", "workers", "cron", "tasks", "search?text=a"),
@@ -60,6 +60,7 @@ _REFERENCE = {
     "tasks.taskiq": "FelixrespBroker",
     "tasks.testing": "Attempt InlineWorker",
     "tasks.worker": "Options run",
+    "testing": "Outage.advance Server outage",
     "worker": "Job Worker partition_for partition_keys",
 }
 

@@ -68,7 +68,7 @@ OTHER_TOOLS = {
     *("copy", "web", "worker"),  # Below.
     *("ping", "backup"),  # They need all shards: test_health.py and test_backup.py.
     *("restore", "repair", "move", "shards list", "shards grow"),  # They open a store.
-    *("completion", "help"),
+    *("completion", "help", "test"),
 }
 _GROUP = "key={q}&group=workers"
 # The query, and the form that is then sent.

@@ -96,6 +96,13 @@ def test_the_worker_recycles_isolates_and_serves_http(
     assert str(worker.process.pid) in mac.noted("started")
 
 
+@pytest.mark.slow
+def test_a_command_runs_beside_a_test_server(mac: Simulated) -> None:
+    script = 'trap "echo $REDIS_URL; exit" TERM; kill $PPID; sleep 600 & wait'
+
+    assert mac.felixresp("test", "sh", "-c", script).startswith("redis://127.0.0.1:")
+
+
 def test_a_write_is_flushed_before_its_reply_and_survives(mac: Simulated) -> None:
     data = mac.directory / "data"
     with ServerProcess.start(data) as server, redis.Redis(HOST, server.port) as client:

@@ -161,6 +161,7 @@ def test_what_cannot_run_says_why(windows: Simulated) -> None:
         "--demo",
         "web --demo",
         "worker sums:app",
+        "test true",
         "restore backup data",
         "move data other",
         "shards list data",

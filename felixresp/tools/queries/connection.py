@@ -59,7 +59,8 @@ class Client:
     def __init__(self, url: str, variable: str = "") -> None:
         """Connect to the server.
 
-        ``variable`` names the environment variable that may hold the password.
+        ``variable`` names the environment variable that may hold the password. Only
+        a tool that has one prompts for a password.
         """
         try:
             self.url = ServerUrl.parse(url)
@@ -189,11 +190,11 @@ class Client:
         msg = f"{self.name}: {str(error).partition(', with args')[0]}"
         if not str(error).startswith(_AUTH_ERRORS):
             raise FatalError(msg)
-        if self._password is None and sys.stdin.isatty():
+        if self._password is None and self._variable and sys.stdin.isatty():
             with suppress(EOFError):
                 self._password = getpass(f"password for {self.name}: ")
                 return
-        msg = f"{msg.rstrip('.')}: put the password into {self._variable}"
+        msg = f"{msg.rstrip('.')}: put the password into {self._variable or 'the URL'}"
         raise FatalError(msg)
 
     def _read(self, depth: int = 0) -> Any:

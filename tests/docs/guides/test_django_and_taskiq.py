@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
+import sys
 from collections import defaultdict
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -13,7 +14,7 @@ import django
 import pytest
 from taskiq.cli.worker.args import WorkerArgs
 
-from tests.docs.support.commands import parse, paste, split
+from tests.docs.support.commands import lines, parse, paste, split
 from tests.docs.support.pages import Page, local
 from tests.support.waiting import until
 from tests.tasks.integrations.test_taskiq import dead_letters, working
@@ -32,6 +33,22 @@ from django.db import models
 
 class Order(models.Model):
     customer = models.TextField()
+"""
+MANAGE = """
+import os
+from django.core.management import execute_from_command_line
+
+if __name__ == "__main__":
+    os.environ["DJANGO_SETTINGS_MODULE"] = "mysite.settings"
+    execute_from_command_line()
+"""
+ENQUEUING_TEST = """
+from django.test import TestCase
+from shop.tasks import send
+
+class OrderTest(TestCase):
+    def test_it(self):
+        send.enqueue("ann@example.com", order=18)
 """
 
 
@@ -70,6 +87,21 @@ def test_the_backend_and_a_plain_app(project, client, start):
     worker = start(app=options.app)
 
     until(lambda: "attempt 1 done" in worker.log)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", ["", "--parallel 2"])
+def test_djangos_runner_sends_no_job_to_the_real_server(project, client, options):
+    (project / "manage.py").write_text(MANAGE)
+    (project / "shop/test_tasks.py").unlink()  # It is for pytest.
+    (project / "shop/test_orders.py").write_text(ENQUEUING_TEST)
+    (command,) = lines(*PAGE.blocks("sh", "With manage.py test"))
+    command = command.replace("python", sys.executable)
+
+    said = paste(f"{command} {options} 2>&1", project)
+
+    assert "Ran 2 tests" in said
+    assert client.keys() == []
 
 
 @pytest.mark.slow

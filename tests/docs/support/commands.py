@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 from felixresp.cli import flags
 from felixresp.cli.subcommands import SUBCOMMANDS
+from felixresp.cli.test.command import split_arguments
 from felixresp.tasks.worker import Options
 from tests.docs.support.pages import local, url_of
 from tests.support.needs import require
@@ -22,7 +23,7 @@ from tests.support.server_process import HOST, environment
 # Prefixes of the variables that could send an example to a developer's own services.
 PERSONAL = (
     *("FELIXRESP_URL", "FELIXRESP_PASSWORD", "FELIX_REQUIREPASS", "REDISCLI_"),
-    *("CELERY_", "DJANGO_", "OTEL_", "SENTRY_"),
+    *("REDIS_URL", "CELERY_", "DJANGO_", "OTEL_", "SENTRY_"),
 )
 _TIMEOUT_S = 120
 # These need not be on the PATH.
@@ -48,6 +49,9 @@ def parse(command: str) -> Any:
     """A server's settings, a worker's options, or another subcommand's arguments."""
     ((program, *words),) = split(command)
     assert program.endswith("felixresp")
+    if words[:1] == ["test"]:
+        words, runner = split_arguments(words[1:])
+        assert runner
     if not words or words[0] not in SUBCOMMANDS:
         with patch.object(flags, "open_log"):
             return flags.read(words, {})

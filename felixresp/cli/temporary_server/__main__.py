@@ -1,0 +1,114 @@
+"""A temporary server's process. Its argument is the directory, which it deletes."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import socket
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from threading import Thread
+from typing import NoReturn
+from urllib.parse import quote
+
+from felixresp import app
+from felixresp.cli.command_line import CommandLine
+from felixresp.cli.flags import read
+from felixresp.cli.temporary_server.messages import READY, State, decode_start
+from felixresp.clock import SystemClock
+from felixresp.config import SETTINGS, Settings
+from felixresp.server.net.hosts import own_address
+
+_BAD_USAGE = 2
+_OWN_DATA = "a server for tests has its own temporary data"
+
+
+def serve(directory: str, flags: Sequence[str], state: State) -> None:
+    """Serve until SIGTERM, or until the parent exits and so closes our stdin."""
+    settings = _read_settings(directory, flags)
+    _restore(settings, state)
+    _choose_port(settings)
+    clock = SystemClock()
+    clock.set_ahead(state.clock_ahead_ms)  # Before the recovery, which reads the clock.
+    try:
+        app.run(settings, partial(_on_ready, settings), clock)
+    except app.StartError as error:
+        sys.exit(str(error))
+
+
+def _read_settings(directory: str, flags: Sequence[str]) -> Settings:
+    """Exits on a usage error, or if the server would get other data."""
+    arguments = ["--dir", directory, "--port", "0", *flags]
+    command_line = CommandLine(arguments)
+    if others := command_line.actions + command_line.files:
+        _refuse(f"{others[0]} is no setting; pass only flags such as --group-mode")
+    settings = read(arguments, {})
+    assert settings is not None
+    if settings.dir != directory:
+        _refuse(f"{_OWN_DATA}; leave out --dir")
+    if settings.store:
+        _refuse(f"{_OWN_DATA}; leave out --store")
+    if settings.shards:
+        _refuse("a server for tests is a single process; leave out --shards")
+    return settings
+
+
+def _refuse(reason: str) -> NoReturn:
+    print(reason, file=sys.stderr)
+    sys.exit(_BAD_USAGE)
+
+
+def _restore(settings: Settings, state: State) -> None:
+    for name, row in SETTINGS.items():
+        text = state.settings.get(name)
+        if text is not None and not row.fixed and text != settings.get(name):
+            settings.set(name, text)
+    if state.users and not settings.aclfile:
+        settings.users = {line.split()[1]: os.fsencode(line) for line in state.users}
+
+
+def _choose_port(settings: Settings) -> None:
+    """Pick the URL's port where port 0 would give none, or one for each address."""
+    if settings.port:
+        return
+    if settings.tls_port or settings.unixsocket or len(settings.bind.split()) != 1:
+        with socket.socket() as probe:
+            probe.bind(("127.0.0.1", 0))
+            settings.port = probe.getsockname()[1]
+
+
+def _on_ready(settings: Settings, ready_line: str) -> None:
+    Thread(target=_stop_with_parent, daemon=True).start()
+    with suppress(BrokenPipeError):  # The parent has ended, so the server stops.
+        os.write(1, f"{READY}{_url(settings, ready_line)}\n".encode())
+
+
+def _url(settings: Settings, ready_line: str) -> str:
+    port = re.search(r" ready on [^,]*:(\d+),", ready_line)
+    assert port is not None
+    host = own_address(settings.bind)
+    host = f"[{host}]" if ":" in host else host
+    password = quote(os.fsencode(settings.requirepass), safe="")
+    credentials = f"default:{password}@" if password else ""
+    return f"redis://{credentials}{host}:{port[1]}"
+
+
+def _stop_with_parent() -> None:
+    os.read(sys.stdin.fileno(), 1)
+    os.kill(os.getpid(), signal.SIGTERM)
+
+
+def main(directory: str) -> None:
+    try:
+        if line := sys.stdin.readline():  # Otherwise the parent has ended already.
+            serve(directory, *decode_start(line))
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

@@ -1,0 +1,1 @@
+"""``felixresp test``: run a command beside a temporary server."""
