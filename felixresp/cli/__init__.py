@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from types import FrameType
 
 # Sent by a closing terminal and by log rotation tools.
@@ -44,7 +44,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return demo.run()
     from felixresp import app  # noqa: PLC0415  # --help and --version need no server.
 
-    run = app.run
+    run: Callable[..., None] = app.run
     if settings.shards:
         from felixresp.shards.supervisor import run  # noqa: PLC0415
     try:
