@@ -84,6 +84,7 @@ def test_an_index_is_decoded(entries: list[tuple[int, int]]) -> None:
             native().id_in_index(index, beyond)
 
 
+@pytest.mark.slow(everywhere=True)
 @given(st.lists(ID_WORDS, max_size=5))
 def test_ids_are_read_or_left_to_python(words: list[bytes]) -> None:
     found = native().parse_ids(words)

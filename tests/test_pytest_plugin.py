@@ -268,6 +268,7 @@ def test_the_test_in_node_empties_no_durable_server(tmp_path: Path) -> None:
         assert client.exists("order")
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(
     "options", [(), pytest.param(("-n2",), marks=pytest.mark.slow)]
 )
@@ -405,6 +406,7 @@ def test_who_asks_for_no_server_loads_nothing(environment: dict[str, str]) -> No
     assert "1 passed" in run_tests(NOT_ASKED, environment)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_killed_run_leaves_neither_process_nor_data(
     environment: dict[str, str],
 ) -> None:

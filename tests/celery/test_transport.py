@@ -415,6 +415,7 @@ def test_a_task_whose_delivery_was_lost_returns_to_the_same_channel(shop, server
     assert until(poll)[0].delivery_info["redelivered"]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_lost_ack_is_sent_again(shop, server):
     shop.send("add", 1)
     url, _ = cut_once(shop, server, rb"XACK")

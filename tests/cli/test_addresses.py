@@ -22,6 +22,8 @@ from tests.support.certificates import Authority
 from tests.support.needs import require
 from tests.support.server_process import HOST, ServerProcess, free_port
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 # What applications have in their URLs, for redis-py and for other clients.
 OPTIONS = (
     "decode_responses=True&protocol=3&encoding=utf-16&health_check_interval=1"

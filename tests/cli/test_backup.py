@@ -31,6 +31,8 @@ from tests.support.repository import ROOT
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import WAIT_S, Deadline, until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def back_up(
     server: ServerProcess, file: Path, user: str = ""

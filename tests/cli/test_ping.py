@@ -168,6 +168,7 @@ def test_without_a_url_it_asks_this_machines_server(
     assert asked == [(host, 6379)]
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("only", ["tls", "tls with client certificates", "socket"])
 def test_it_finds_a_server_that_has_no_plain_port(
     only: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -109,6 +109,7 @@ def test_a_plain_request_takes_the_short_way(line: str) -> None:
     assert not isinstance(answer, Fallback)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("line", SHORT + SHORT_WITHOUT_STREAM + GENERAL)
 def test_both_ways_answer_alike_and_leave_the_same_behind(line, monkeypatch) -> None:
     short, general = after_setup(), after_setup()

@@ -11,6 +11,8 @@ from tests.commands.driver import WALL_MS, Driver
 from tests.support.seeds import SEED, rounds
 from tests.support.state import describe
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 SETUP = """
 XGROUP CREATE s g 0 MKSTREAM
 XGROUP CREATE s plain 0

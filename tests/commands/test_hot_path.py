@@ -135,6 +135,7 @@ def test_a_job_enters_no_interpreted_function(job, user):
     assert set(names) <= twins
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(
     "line",
     [

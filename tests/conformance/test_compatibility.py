@@ -8,6 +8,8 @@ from conformance import compatibility, divergences, servers
 from tests.support.needs import REFERENCE_REDIS, require
 from tests.support.repository import DOCS
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 DOCUMENT = DOCS / "reference/compatibility.md"
 
 

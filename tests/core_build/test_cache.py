@@ -13,6 +13,8 @@ from core_build import cache
 from core_build.install import REASON_FILE, requirements
 from tests.core_build.checkout import LIBRARIES
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def test_unchanged_sources_need_neither_a_compiler_nor_mypy(checkout):
     assert requirements()

@@ -12,6 +12,8 @@ from core_build.install import requirements
 from felixresp import __version__, build_info
 from felixresp.cli.flags import read
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 KILLED = "was killed or ran out of memory.\nTo get it, give the build 1 GB"
 
 

@@ -11,6 +11,8 @@ import pytest
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire, entry_ids, named
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 STREAM, GROUP = "s", "g"
 HOLDS = ("--group-visibility-timeout-ms=600000", "--group-max-attempts=5")
 DIES_FAST = ("--group-visibility-timeout-ms=50", "--group-max-attempts=1")

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.crash import worker_killed
+
+pytestmark = pytest.mark.slow(everywhere=True)
 
 
 def test_a_blocked_poll_gets_all_that_a_killed_worker_held_in_order() -> None:

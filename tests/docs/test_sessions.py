@@ -15,6 +15,8 @@ from tests.docs.support.terminal import Terminal
 from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def _starts_python(session: Session) -> bool:
     return any(

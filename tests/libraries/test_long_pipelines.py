@@ -24,6 +24,8 @@ from tests.support.memory_store import MemoryStore
 from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S, until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 KEYS = [key_in(number, 2).encode() for number in range(2)]
 VALUE = b"v" * 100_000
 ECHO, ECHOED = request([b"ECHO", VALUE]), b"$100000\r\n%b\r\n" % VALUE

@@ -17,6 +17,8 @@ from tests.libraries.test_long_pipelines import (
 from tests.support.waiting import until
 from tests.support.wire import Wire
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 MESSAGES = 40  # Several times client-output-buffer-bytes.
 
 

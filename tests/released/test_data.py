@@ -26,11 +26,17 @@ from tests.support.wire import Wire, entry_ids, named
 
 HERE = Path(__file__).parent
 USERS = ("--aclfile", "users.acl")
+
+
+def length_of(store: Path):
+    """The mark of a store's test. One store of the oldest release is quick."""
+    if store.name != "killed.tar.gz":
+        return pytest.mark.slow
+    return () if store.parent.name == "0.1.0" else pytest.mark.slow(everywhere=True)
+
+
 STORES = [
-    pytest.param(
-        str(path.relative_to(HERE)),
-        marks=() if path.name == "killed.tar.gz" else pytest.mark.slow,
-    )
+    pytest.param(str(path.relative_to(HERE)), marks=length_of(path))
     for ending in ("tar.gz", "backup", "sql.gz")
     for path in sorted(HERE.glob(f"*/*.{ending}"))
     if "interrupted" not in path.name

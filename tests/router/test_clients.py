@@ -14,6 +14,8 @@ from tests.router.running import Cluster
 from tests.shards.nodes import key_in
 from tests.support.waiting import WAIT_S, until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 KEYS = [key_in(shard, 2) for shard in range(2)]
 TIMEOUT_S = 1000
 

@@ -15,6 +15,8 @@ from tests.router.running import Cluster
 from tests.shards.nodes import key_in
 from tests.support.waiting import WAIT_S, until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 OK, PONG, NIL = b"+OK\r\n", b"+PONG\r\n", b"*-1\r\n"
 KEYS = [key_in(shard, 2) for shard in range(2)]
 STREAMS = f"STREAMS {KEYS[0]} {KEYS[1]}"

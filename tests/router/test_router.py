@@ -200,6 +200,7 @@ def test_what_cannot_work_over_shards_is_refused(rig):
     assert tracking[2].startswith(b"-ERR SELECT is not allowed after")
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_new_link_has_the_session_although_the_password_has_changed(rig):
     _, key = new_keys()
     for shard in 0, 1:

@@ -9,6 +9,8 @@ from felixresp.router import health
 from tests.router.running import Cluster
 from tests.support.waiting import WAIT_S
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 # Of four shards, 0 has "b", 2 has "c", and 3 has "a" and "d". Database 1 is on shard 1.
 DATA = "SET a 1; SET b 2; SET c 3; SET d 4; SET {a}2 5; SELECT 1; MSET a 6 b 7"
 LIBRARY = (

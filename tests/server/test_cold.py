@@ -18,6 +18,8 @@ from tests.server.running import Peer, RunningServer
 from tests.support.snapshots import copy_directory
 from tests.support.wire import Lost, Refused, entry_ids
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 ENTRIES = 200
 VALUE = b"x" * 1000
 SMALL = {"checkpoint_bytes": 65536, "journal_segment_bytes": 1 << 20}

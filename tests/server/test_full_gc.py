@@ -49,6 +49,7 @@ def freed_counts(lines):
     return [int(n) for n in re.findall(r"collection freed (\d+)", "\n".join(lines))]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_purge_frees_a_frozen_cycle_and_freezes_the_rest(logged, monkeypatch):
     monkeypatch.setattr(full_gc, "OBJECTS_MAX", sys.maxsize)  # pytest is large.
     with RunningServer(MemoryStore(Settings())) as running:

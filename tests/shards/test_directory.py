@@ -124,6 +124,7 @@ def test_shards_that_save_one_file_at_once_take_turns(tmp_path):
     assert path.read_bytes() in texts
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_shard_that_cannot_start_stops_the_node(tmp_path):
     with pytest.raises(DidNotStart) as refusal:
         Node(tmp_path, shards=1, routers=0, flags=["--aclfile=missing.acl"])

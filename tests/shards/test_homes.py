@@ -10,6 +10,8 @@ import pytest
 from felixresp.shards.homes import rebalance
 from tests.shards.simulation import Cluster
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 SEEDS = pytest.mark.parametrize("seed", range(8))
 
 

@@ -17,6 +17,8 @@ from tests.support.server_process import HOST, free_port
 from tests.support.waiting import WAIT_S, until
 from tests.support.wire import Wire
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def restart_shards(node, count):
     """All at once, so that none can tell another what was set."""

@@ -11,6 +11,7 @@ import tempfile
 from pathlib import Path
 from threading import Lock
 
+import pytest
 from hypothesis.stateful import rule
 from hypothesis.strategies import integers
 
@@ -21,6 +22,8 @@ from felixresp.storage.local.store import JournalStore
 from tests.simulation.promises import Promise, same
 from tests.simulation.test_machine import RUNS as ALL_RUNS
 from tests.simulation.test_machine import GroupMachine, run_settings
+
+pytestmark = pytest.mark.slow(everywhere=True)
 
 RUNS = ALL_RUNS // 3
 

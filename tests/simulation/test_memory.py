@@ -9,6 +9,7 @@ from __future__ import annotations
 import copy
 from collections import deque
 
+import pytest
 from hypothesis.stateful import rule
 from hypothesis.strategies import integers, sampled_from
 
@@ -17,6 +18,8 @@ from tests.simulation.model.state import Model
 from tests.simulation.test_machine import RUNS as ALL_RUNS
 from tests.simulation.test_machine import GroupMachine, run_settings
 from tests.support.memory_store import Deferred, MemoryStore
+
+pytestmark = pytest.mark.slow(everywhere=True)
 
 RUNS = ALL_RUNS // 3
 ALL = 1_000_000  # batches: every one that waits

@@ -74,6 +74,7 @@ def test_what_was_submitted_is_there_after_a_clean_stop(harness: StoreHarness) -
     assert harness.describe() == before
 
 
+@pytest.mark.slow(everywhere=True)
 def test_work_goes_on_after_a_restart(harness: StoreHarness) -> None:
     for _ in range(3):
         harness.everything()

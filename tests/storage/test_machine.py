@@ -9,6 +9,7 @@ from time import sleep
 from typing import Any
 from unittest.mock import patch
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
@@ -18,6 +19,8 @@ from felixresp.engine.streams.nodes import Slice
 from felixresp.engine.streams.producers import configure
 from tests.storage.harness import JournalHarness, small
 from tests.support.state import as_copied, describe_stream, without_numbers
+
+pytestmark = pytest.mark.slow(everywhere=True)
 
 consumers = st.sampled_from([b"alice", b"bob"])
 keys = st.sampled_from([b"jobs", b"jobs", b"mails"])

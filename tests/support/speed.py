@@ -66,10 +66,17 @@ def pytest_collection(session: pytest.Session):
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """PostgreSQL makes a test slow. The second mark lets a run add just these."""
-    if "postgresql" in item.fixturenames and not item.get_closest_marker("slow"):
+    """Add the marks by which CI selects tests: tox.ini says what each means."""
+    if item.get_closest_marker("long"):
+        item.add_marker("slow")
+    slow_marks = list(item.iter_markers("slow"))
+    if not all(mark.kwargs.get("everywhere") for mark in slow_marks):
+        return
+    if "postgresql" in item.fixturenames:
         item.add_marker("slow")
         item.add_marker("postgresql")
+    elif slow_marks:
+        item.add_marker("everywhere")
 
 
 def pytest_runtest_logfinish() -> None:

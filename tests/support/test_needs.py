@@ -10,6 +10,8 @@ import pytest
 
 from tests.support.repository import ROOT
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 TESTS = """
 from tests.support.needs import needs, require
 

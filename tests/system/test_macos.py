@@ -17,6 +17,8 @@ from tests.support.server_process import HOST, ServerProcess
 from tests.system.simulated import DEADLINE_S, Simulated, fetch
 from tests.tasks.worker.conftest import Command
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 TASKS = """
 import os, time
 from felixresp.tasks import App

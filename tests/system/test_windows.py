@@ -13,6 +13,8 @@ from felixresp.storage.checkpoint.backup_file import BackupFile
 from tests.support.server_process import HOST, ServerProcess
 from tests.system.simulated import Simulated
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 TASKS = """
 import os
 from felixresp.tasks import App

@@ -154,6 +154,7 @@ def test_lines_are_wrapped_by_columns(columns: int, expected: list[str]) -> None
     assert wrapped("to shop:eu:注文注文注文 now", columns) == expected
 
 
+@pytest.mark.slow(everywhere=True)
 @given(st.text(), st.integers(2, 40))
 def test_wrapping_loses_nothing(text: str, columns: int) -> None:
     lines = wrapped(text, columns)

@@ -48,6 +48,7 @@ def test_a_worker_outlives_its_server_and_logs_the_outage(tmp_path, caplog):
     assert logged == ["the server is unavailable", "the server is available again"] * 2
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_job_is_acknowledged_after_a_restart(tmp_path, caplog):
     began, may_end = queue.SimpleQueue(), threading.Event()
     with ServerProcess.start(tmp_path) as old:

@@ -140,6 +140,7 @@ def test_more_run_at_once_than_redis_py_has_connections_by_itself(
     assert left(client) == (0, 0)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_worker_that_is_stopped_finishes_its_job(
     server: ServerProcess, client: redis.Redis
 ) -> None:

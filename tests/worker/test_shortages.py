@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from felixresp.worker import Worker, shortages
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow(everywhere=True)
 
 
 def test_full_memory_is_logged_once(server, client, caplog, monkeypatch):

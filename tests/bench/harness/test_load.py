@@ -11,7 +11,7 @@ from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire, named
 
-pytestmark = needs("gcc")
+pytestmark = [pytest.mark.slow(everywhere=True), needs("gcc")]
 
 
 @pytest.mark.slow

@@ -14,6 +14,8 @@ from tests.docs.support.rules import printed
 from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.jobs import bury
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 HOSTILE = "\x1b[2J\u202eevil\x07"
 SHOWN = r"\x1b[2J\u202eevil\x07"
 PICTURE = b"\x89PNG\r\n"

@@ -13,6 +13,8 @@ from redis import Redis
 from tests.cli.calls import Calls
 from tests.support.server_process import HOST, ServerProcess
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:

@@ -82,6 +82,7 @@ def test_what_needs_a_look_comes_first(client: Redis, call: Calls) -> None:
     assert call("queues").returncode == 0
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(
     ("words", "keys"),
     [
@@ -211,6 +212,7 @@ def test_a_terminal_gets_what_fits(client: Redis, call: Calls) -> None:
     assert "\x1b" not in screen.written
 
 
+@pytest.mark.slow(everywhere=True)
 def test_watching_goes_on_until_ctrl_c(client: Redis, call: Calls) -> None:
     with call.typed("queues", "--watch", "--every", "0.1") as screen:
         screen.wait_for("Paused")

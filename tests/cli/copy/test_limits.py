@@ -29,6 +29,8 @@ from tests.support.replies import as_dict
 from tests.support.server_process import free_port
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 TOP = f"{2**64 - 1}-{2**64 - 1}"
 
 

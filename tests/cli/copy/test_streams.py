@@ -33,6 +33,8 @@ from tests.support.repository import ROOT
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import Deadline
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 Start = Callable[..., ServerProcess]
 
 

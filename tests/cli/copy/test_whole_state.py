@@ -11,6 +11,8 @@ from tests.storage.harness import JournalHarness, small
 from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import ALONE
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 ALLOW = f"--store-allow={ALONE[0]}"
 LIBRARY = "#!lua name=shop\nredis.register_function('seven', function() return 7 end)"
 FAR_MS = 4 * 10**12

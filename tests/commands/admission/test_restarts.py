@@ -7,6 +7,8 @@ import pytest
 from tests.commands.driver import Driver
 from tests.storage.harness import JournalHarness, small
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 class StoredDriver(Driver):
     """Runs commands on a harness's keyspace, and commits each."""

@@ -181,6 +181,7 @@ def random_line(random, last):
     )
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("seed", range(6))
 def test_queue_keeps_exactly_what_xdelex_acked_keeps(seed, monkeypatch):
     monkeypatch.setattr(releases, "_IDS_MAX", 2 if seed % 2 else 1000)

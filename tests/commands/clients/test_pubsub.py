@@ -58,6 +58,7 @@ def test_leaving_nothing_is_answered_too(driver: Driver) -> None:
     assert driver.run("PUNSUBSCRIBE") == Push((b"punsubscribe", None, 0))
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_connection_listens_to_a_bounded_number_of_patterns(driver: Driver) -> None:
     client = listener(driver, "PSUBSCRIBE " + " ".join(f"p{n}" for n in range(1000)))
     driver.client = client

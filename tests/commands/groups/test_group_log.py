@@ -40,6 +40,7 @@ def test_a_job_whose_last_claim_expires_is_logged():
     assert jobs.logged("dead") == [f"{GROUP}: 1 {DIED}"]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_many_groups_share_a_line():
     jobs, more = Jobs(), 600
     jobs.add("a", "b")

@@ -101,6 +101,7 @@ def test_a_heartbeat_keeps_the_receipt_and_an_own_takeover_does_not(
     assert driver.show(f"XACK s g {receipts['2-1']}") == 0
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("line", SETTLES)
 @pytest.mark.parametrize(
     "word",
@@ -134,6 +135,7 @@ def test_one_malformed_id_among_good_ones_settles_none(
     assert not driver.changes
 
 
+@pytest.mark.slow(everywhere=True)
 def test_of_a_thousand_and_one_claims_that_are_due_no_receipt_is_good(
     driver: Driver,
 ) -> None:

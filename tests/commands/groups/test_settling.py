@@ -285,6 +285,7 @@ def test_a_redriven_entry_obeys_a_delay(pending: Driver, attempts: int) -> None:
     assert explained(pending)["state"] == "delayed"
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_large_backoff_keeps_first_lines_and_does_not_stop_polls(
     driver: Driver,
 ) -> None:

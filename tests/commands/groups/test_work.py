@@ -135,6 +135,7 @@ def test_what_is_wrong_is_refused(clocked: ClockedDriver, line: str, text: str) 
     assert clocked.driver.error(f"XGROUP {line}") == text
 
 
+@pytest.mark.slow(everywhere=True)
 def test_many_claims_are_looked_at_in_steps(driver: Driver) -> None:
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     driver.script("XGROUP CONFIG SET s g max-in-flight 100000 max-poll-entries 10000")

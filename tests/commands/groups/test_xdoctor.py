@@ -319,6 +319,7 @@ _NAMES = st.binary(max_size=20) | st.lists(st.sampled_from(_PARTS), max_size=8).
 )
 
 
+@pytest.mark.slow(everywhere=True)
 @given(_NAMES, _NAMES, _NAMES)
 def test_any_name_stays_in_its_line_and_is_whole_in_a_command(key, group, text):
     cli = Terminal()

@@ -668,6 +668,7 @@ def split(rules: str) -> Iterator[bytes]:
 # --- steps
 
 
+@pytest.mark.slow(everywhere=True)
 def test_it_goes_in_steps_that_do_not_grow(
     driver: Driver, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -91,6 +91,7 @@ def test_a_large_count_is_that_of_redis(
     both(driver, redis, b"PFCOUNT", KEYS[0])
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_damaged_counter_is_refused_when_redis_refuses_it(
     driver: Driver, redis: wire.Connection
 ) -> None:

@@ -6,6 +6,8 @@ GETKEYS and LIST. Summaries and arguments are felixresp's own.
 
 from __future__ import annotations
 
+import pytest
+
 from conformance import script, servers, wire
 from felixresp import __version__
 from felixresp.commands.command import Command
@@ -15,6 +17,8 @@ from felixresp.protocol.encoder import encode
 from tests.commands.driver import Driver
 from tests.commands.real_servers import authority, real_servers  # noqa: F401
 from tests.commands.test_table import OWN_CATEGORIES, every_command, known_to
+
+pytestmark = pytest.mark.slow(everywhere=True)
 
 # where plain words would not do
 LINES = {

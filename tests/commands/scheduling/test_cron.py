@@ -240,6 +240,7 @@ def test_a_fixed_time_runs_once_first_or_right_after_the_gap(
     assert sorted(ran) == sorted(wanted.items())
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(("zone", "day"), CHANGES)
 def test_a_line_with_a_star_follows_real_time(zone: str, day: str) -> None:
     local = walk(zone, day)

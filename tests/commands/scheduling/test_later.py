@@ -323,6 +323,7 @@ def restore(driver: Driver, body: bytes) -> object:
     return driver.show([b"RESTORE", b"t", b"0", payload, b"REPLACE"])
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_damaged_dump_is_refused_or_works(driver: Driver) -> None:
     first, second, *_ = later(driver, 5, 5, 5, 9)
     driver.script(f"XDEL s {first}\nXCRON SET s c '* * * * *' FIELDS n cron")

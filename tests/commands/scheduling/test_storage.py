@@ -21,6 +21,8 @@ from felixresp.storage.checkpoint.image import WriteFailed
 from felixresp.system.time_zones import find_zone
 from tests.storage.harness import JournalHarness, small
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.fixture
 def harness(tmp_path: Path) -> Iterator[JournalHarness]:

@@ -14,6 +14,8 @@ import pytest
 
 from tests.commands.driver import Driver
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 ROUNDS = 400
 LETTERS = 'ab"\\/\n\0é😀'
 SCALARS = (0, 1, -1, 127, 128, -33, 65536, -(2**31) - 1, 10**13, 1.5, 0.1, True, False)

@@ -146,6 +146,7 @@ def test_writes_count_as_memory_and_are_to_be_undone(driver: Driver) -> None:
         run(driver, "for i = 1, 99 do redis.call('set', i, string.rep('x', 1e5)) end")
 
 
+@pytest.mark.slow(everywhere=True)
 def test_failing_scripts_leave_no_memory_behind(driver: Driver) -> None:
     failing = [
         "redis.call('get', {})",

@@ -75,6 +75,7 @@ def test_all_workers_and_faults():
     assert sum(right[fault] for fault in ACCIDENTS) >= 318
 
 
+@pytest.mark.slow(everywhere=True)
 def test_without_isolation_a_batch_dies_and_a_crash_loop_never_ends():
     batch, loop = (Case(how, "kill", 10, "each", 1) for how in ("new", "zero-paged"))
 

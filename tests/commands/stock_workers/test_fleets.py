@@ -10,6 +10,8 @@ from tests.support.seeds import SEED, rounds
 from .fleet import Fleet
 from .jobs import GRACE_MS, TIMEOUT_MS
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.mark.parametrize("number", range(rounds(40)))
 def test_healthy_workers_get_each_job_as_often_as_in_mode_redis(number):

@@ -211,6 +211,7 @@ def test_a_prefetched_job_does_not_count_as_running_for_long():
     assert as_dict(claim)["until"] == jobs.began_ms + 50_000
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("number", range(rounds(6)))
 def test_deadlines_are_those_of_a_naive_model(number):
     dice, jobs = random.Random(f"{SEED} {number}"), Jobs(200, "st")

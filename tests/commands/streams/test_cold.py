@@ -11,6 +11,8 @@ import pytest
 from tests.commands.driver import Driver
 from tests.support.state import describe
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 COMMANDS = """
 XADD s <new> f v
 XADD s <new> f v

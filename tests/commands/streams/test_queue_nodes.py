@@ -8,6 +8,8 @@ from felixresp.config import Settings
 from felixresp.engine.streams.stream_settings import QUEUE, StreamSettings
 from tests.storage.harness import JournalHarness
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def add(driver, count, size=2100, key="s"):
     for _ in range(count):

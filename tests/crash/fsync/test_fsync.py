@@ -66,7 +66,7 @@ class Run:
         return wire, self.acks.setdefault(wire.local_port, [])
 
 
-pytestmark = needs("ptrace")
+pytestmark = [pytest.mark.slow(everywhere=True), needs("ptrace")]
 
 
 def traced(directory: Path, load: Callable[[Run], None], *flags: str) -> list[str]:

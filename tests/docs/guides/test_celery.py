@@ -24,7 +24,10 @@ from tests.support.needs import needs
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.usefixtures("_forget_celery_apps")
+pytestmark = [
+    pytest.mark.slow(everywhere=True),
+    pytest.mark.usefixtures("_forget_celery_apps"),
+]
 shop = conftest.shop
 _close_what_celery_leaves_open = conftest._close_what_celery_leaves_open
 

@@ -34,7 +34,7 @@ CALL = "Run another task and wait for it"
 GATHER = "Run many tasks in parallel"
 SIGNAL = "Wait for a signal"
 DAY_S = 86_400
-pytestmark = pytest.mark.usefixtures("client")
+pytestmark = [pytest.mark.slow(everywhere=True), pytest.mark.usefixtures("client")]
 
 
 def work(module):

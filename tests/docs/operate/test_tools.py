@@ -26,6 +26,8 @@ from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import WAIT_S, until
 from tests.tools.web.reader import Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 COMMANDS = Page("operate/command-line.md")
 DASHBOARD = Page("operate/dashboard.md")
 MONITORING = Page("operate/monitoring.md")

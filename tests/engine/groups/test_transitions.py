@@ -234,6 +234,7 @@ def test_every_event_and_every_state_is_in_the_table() -> None:
         assert row.keys() == set(STATES), event
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize("way", WAYS)
 def test_a_group_does_what_the_table_says(way: Way, event: str) -> None:
@@ -255,6 +256,7 @@ def test_a_group_does_what_the_table_says(way: Way, event: str) -> None:
     assert seen(world) != known, "a step that changes nothing is a refusal"
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize("way", TO_PENDING)
 def test_a_group_does_what_the_table_says_of_spent_entries(
@@ -269,6 +271,7 @@ def test_a_group_does_what_the_table_says_of_spent_entries(
     assert state(world) == (step.spent or step.to or start)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize("way", TO_PENDING)
 def test_a_group_does_what_the_table_says_of_entries_that_are_gone(

@@ -29,6 +29,8 @@ from tests.storage.following.test_random import Primary
 from tests.storage.harness import JournalHarness, small
 from tests.support.cycles import no_cycles
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 SEEDS = int(os.environ.get("FELIXRESP_GARBAGE_SEEDS", "1"))
 
 

@@ -24,6 +24,8 @@ from tests.engine.memory.shapes import SHAPES, Request
 from tests.storage.harness import JournalHarness, small
 from tests.support.server_process import ServerProcess
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 FACTOR = 1.5
 SCALE = 0.25
 

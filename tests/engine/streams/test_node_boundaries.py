@@ -90,6 +90,7 @@ def redis(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Wire]:
         yield wire
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize("step_ms", [0, 1, 40, 50_000_000])
 def test_nodes_close_where_redis_closes_them(

@@ -27,6 +27,8 @@ from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S, until
 from tests.support.wire import Lost, Refused
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 SHARDS = 4
 
 

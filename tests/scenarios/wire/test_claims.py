@@ -33,6 +33,8 @@ from tests.scenarios.world import VISIBILITY_MS
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.wire import Refused, Wire
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 GROUP = "jobs", "workers"
 SHORT_MS = 50
 

@@ -17,6 +17,8 @@ from tests.server.running import Peer, RunningServer, read_to_end
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.wire import Lost, entry_ids
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 ALL = 1000  # batches: every one that waits
 
 Fail = Callable[[MemoryStore], None]

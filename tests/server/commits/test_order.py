@@ -17,6 +17,8 @@ from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.state import describe
 from tests.support.wire import Refused, entry_ids
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 CLIENTS = 6
 ROUNDS = 60
 Word = bytes | str | int

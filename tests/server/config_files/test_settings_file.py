@@ -281,6 +281,7 @@ def test_files_that_are_deep_in_each_other_are_refused(path: Path) -> None:
     assert mistake.endswith("files are more than 16 deep in each other")
 
 
+@pytest.mark.slow(everywhere=True)
 def test_all_files_together_have_a_limit(path: Path) -> None:
     """Two lines in each of 16 files would read 2 to the power of 16 files."""
     for number in range(15):

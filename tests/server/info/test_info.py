@@ -20,6 +20,8 @@ from tests.support.needs import REFERENCE_REDIS, require
 from tests.support.waiting import Deadline, until
 from tests.support.wire import Refused, Wire
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 SECTIONS = ("server", "clients", "memory", "persistence", "stats", "replication", "cpu")
 
 

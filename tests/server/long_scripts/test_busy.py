@@ -17,6 +17,8 @@ from tests.support.memory_store import MemoryStore
 from tests.support.waiting import WAIT_S, until
 from tests.support.wire import entry_ids
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 BUSY = (
     "BUSY Redis is busy running a script."
     " You can only call SCRIPT KILL or SHUTDOWN NOSAVE."

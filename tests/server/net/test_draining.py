@@ -19,6 +19,8 @@ from felixresp.storage.local.store import JournalStore
 from tests.server.running import RunningServer, journal_store, read_exactly
 from tests.support.memory_store import MemoryStore
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 ENTRIES = 2000
 VALUE = b"v" * 1000
 OUTPUT_BYTES = MiB // 4

@@ -17,6 +17,8 @@ from tests.server.running import RunningServer, read_exactly, read_to_end
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.waiting import Deadline, until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 STEP_NS = 1_000_000
 
 

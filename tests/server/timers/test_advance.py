@@ -127,6 +127,7 @@ def test_a_backoff_and_a_rate_window_end(client):
     assert poll(client) == [first]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_pipeline_sees_more_than_one_slice_of_each_kind(client):
     """The timer handles at most about 1,000 of a kind at a time."""
     count = 2500

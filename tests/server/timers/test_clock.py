@@ -229,6 +229,7 @@ def test_what_one_client_took_is_no_time_of_the_next() -> None:
         assert [line[3][0] for line in last.call("SLOWLOG", "GET")] == [b"DEBUG"]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_many_idle_groups_leave_memory_some_at_a_time(tmp_path: Path) -> None:
     def look(server, now_ms):
         """How many have left after each step."""

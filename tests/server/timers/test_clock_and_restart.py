@@ -14,6 +14,8 @@ from tests.support import quotas
 from tests.support.snapshots import copy_directory
 from tests.support.wire import named
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 CLAIM_MS, BACKOFF_MS = 20 * MINUTE_MS, 3 * HOUR_MS
 RESENT = "XADD", "once", "IDMP", "producer", "1", "*", "f", "v"

@@ -13,6 +13,8 @@ from tests.server.running import RunningServer
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.wire import named
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 CLAIM_MS, HEARTBEAT_MS, HOUR_MS, STEP_MS = 30_000, 10_000, 3_600_000, 500
 
 

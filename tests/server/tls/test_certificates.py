@@ -11,7 +11,7 @@ from felixresp.server.tls.certificates import Certificates, read_contexts
 from tests.support.certificates import Authority, Identity, run_openssl
 from tests.support.needs import needs
 
-pytestmark = needs("openssl")
+pytestmark = [pytest.mark.slow(everywhere=True), needs("openssl")]
 
 
 @pytest.fixture(scope="module")

@@ -25,7 +25,7 @@ from tests.support.needs import needs, require
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import WAIT_S, Deadline, until
 
-pytestmark = needs("openssl")
+pytestmark = [pytest.mark.slow(everywhere=True), needs("openssl")]
 
 
 @pytest.fixture(scope="module")

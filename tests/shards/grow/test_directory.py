@@ -26,6 +26,8 @@ from tests.shards.nodes import swap
 from tests.storage.harness import StoreHarness, small
 from tests.support.postgresql import ALONE, query
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 class Killed(BaseException):
     pass

@@ -18,6 +18,8 @@ from tests.support import fork_server
 from tests.support.postgresql import ALONE, execute
 from tests.support.server_process import ServerProcess
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 TEXTS = b"job-150-0", b"later-0010", b"element-0300"
 KINDS = {"entries": "entry", "scheduled entries": "scheduled", "elements": "element"}
 MISSING = re.compile(

@@ -14,6 +14,8 @@ from felixresp.storage.local.lmdb_pages import Pages
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.mark.parametrize("end", [signal.SIGKILL, signal.SIGSEGV])
 def test_only_a_crash_makes_the_check_read_all_pages(tmp_path, monkeypatch, end):

@@ -108,6 +108,7 @@ def test_the_start_is_refused_and_changes_nothing(
     assert path.read_bytes() == before
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(
     ("file", "text"),
     [

@@ -144,6 +144,7 @@ def test_a_change_of_a_missing_value_is_damage(harness, tmp_path):
         open_store(tmp_path / "copy")
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_missing_record_is_damage(stopped):
     with table(stopped, "chunks") as txn:
         txn.delete(next(iter(txn.cursor()))[0])

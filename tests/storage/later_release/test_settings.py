@@ -13,6 +13,8 @@ from tests.support.snapshots import copy_directory
 from tests.support.waiting import until
 from tests.support.wire import Wire, entry_ids
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 LATER = {"shiny": "a\nb", "max-attempts": "7", "dead-letters-full": "archive"}
 LOGGED = (
     "group 'workers' of stream '{}' has unknown settings, perhaps of a later release,"

@@ -37,6 +37,7 @@ def start(harness: JournalHarness) -> str:
     return done.stderr.strip()
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("lost_bytes", [1, 512, 4096, 5000, 20_000])
 def test_a_database_that_is_cut_off_is_refused(
     lost_bytes: int, harness: JournalHarness, tmp_path: Path
@@ -71,6 +72,7 @@ def test_a_database_without_its_first_pages_is_refused(
         assert "restore a backup" in said
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_database_may_end_in_free_pages_that_were_not_written(
     harness: JournalHarness, tmp_path: Path
 ) -> None:

@@ -23,6 +23,8 @@ from tests.support.server_process import ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
 from tests.support.wire import Lost, Refused, Wire
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 Start = Callable[..., ServerProcess]
 STANDBYS = "synchronous_standby_names"
 WAITING_COMMIT = """

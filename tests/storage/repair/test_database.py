@@ -26,6 +26,8 @@ from tests.storage.repair.samples import (
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.fixture(scope="module")
 def before(samples: Path) -> Contents:

@@ -23,6 +23,8 @@ from tests.storage.harness import JournalHarness, small
 from tests.storage.local.test_journal import overwrite, reopened
 from tests.support.waiting import Deadline, until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 PAGE = 4096
 Hook = Callable[[Callable[[], object]], None]
 

@@ -24,6 +24,8 @@ from tests.storage.local.test_journal import reopened
 from tests.storage.space.test_large_checkpoints import all_rows, recovered
 from tests.support.waiting import Deadline, until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 KiB = 1024
 _WAITS = "import time; time.sleep(600)\n"
 

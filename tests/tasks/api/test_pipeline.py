@@ -276,6 +276,7 @@ def test_a_stalled_queue_holds_up_no_other(app, echo, wire, client):
     assert (values(client), values(client, "other")) == ([], [1])
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_job_that_the_server_hangs_up_on_holds_up_no_other(app, echo, client):
     app.enqueue_timeout = 90
 

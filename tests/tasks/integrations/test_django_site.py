@@ -16,6 +16,8 @@ from tests.support.replies import as_dict
 from tests.support.server_process import environment
 from tests.support.waiting import WAIT_S, until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 SITE = Path(__file__).with_name("django_site")
 
 

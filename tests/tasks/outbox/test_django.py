@@ -9,10 +9,14 @@ import sys
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import pytest
+
 from tests.support.repository import ROOT
 from tests.support.server_process import environment
 
 from .conftest import in_each_dialect
+
+pytestmark = pytest.mark.slow(everywhere=True)
 
 SITE = Path(__file__).with_name("django_site")
 

@@ -305,6 +305,7 @@ def test_a_child_of_an_older_worker_counts_by_its_result(app, shop, worker, queu
     assert job.result(0) == [7]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_full_queue_holds_back_the_fan_out(app, shop, worker):
     app.configure_queue("parts", max_backlog=30)
     job = shop.whole.enqueue(110)

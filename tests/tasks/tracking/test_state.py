@@ -16,6 +16,8 @@ from felixresp.tasks.job.locator import scheduled_jobs
 from felixresp.tasks.message import new_job_id
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 HOUR = timedelta(hours=1)
 
 

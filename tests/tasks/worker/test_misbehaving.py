@@ -8,6 +8,8 @@ from tests.support.waiting import WAIT_S
 from tests.tasks.worker import misbehaving
 from tests.tasks.worker.conftest import dead_letters
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.fixture
 def worker(start, server):

@@ -17,6 +17,8 @@ from tests.support.waiting import WAIT_S
 from tests.tasks.integrations import django_project
 from tests.tasks.worker import permitted
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 APP = "tests.tasks.worker.permitted:app"
 WORKER, PRODUCER, SENDER = (
     printed(f"task-{user}") for user in ("worker", "producer", "sender")

@@ -7,6 +7,8 @@ import pytest
 from felixresp.cli.jobs import killing
 from tests.tools.web.job_page import state_on
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.fixture(params=["exports", "exports:{1}"])
 def entry_id(request, redis, call):

@@ -7,6 +7,8 @@ from urllib.parse import urlencode
 
 import pytest
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 TRACE = 'Traceback (most recent call last):\n  File "/srv/acme/a.py"\nOSError: down'
 ALL = ["1-0", "2-0", "3-0", "4-0", "5-0", "6-0"]
 

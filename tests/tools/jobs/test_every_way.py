@@ -14,6 +14,8 @@ from felixresp.tasks import App
 from tests.tools.jobs.conftest import HOUR_MS
 from tests.tools.jobs.failures import create
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 OWN, DOWN, GIVEN_UP = "order-17", "OSError: down", "given up by default"
 QUEUE = "key=shop&group=workers"
 

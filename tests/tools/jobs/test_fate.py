@@ -9,6 +9,8 @@ from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.job_format import result_key
 from tests.tools.jobs.test_succeeded import PARTITIONS, create, succeed
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 WHEN = re.compile(r"succeeded at [-0-9: ]+ UTC")
 
 

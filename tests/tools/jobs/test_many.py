@@ -27,6 +27,8 @@ from tests.tools.jobs import joins
 from tests.tools.jobs.conftest import HOUR_MS
 from tests.tools.jobs.failures import KEYS, add, counts, create, fail, fail_waiting
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 BOUNCE, DOWN = "SMTPError: mailbox {} is full", "OSError: <b>down"
 LATER = {"run_after": f"+{HOUR_MS}"}
 

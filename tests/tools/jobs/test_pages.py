@@ -7,7 +7,7 @@ import pytest
 
 from felixresp.tools.web.queue_page import job_list
 
-pytestmark = pytest.mark.usefixtures("mail")
+pytestmark = [pytest.mark.slow(everywhere=True), pytest.mark.usefixtures("mail")]
 
 
 def shown(page):

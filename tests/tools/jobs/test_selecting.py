@@ -8,6 +8,8 @@ import pytest
 from felixresp.tools.display.matches import match_of
 from tests.tools.jobs.failures import KEYS, add, counts, create, fail
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 TRACE = 'Traceback (most recent call last):\n  File "/srv/acme/<b>.py"\nOSError: down'
 
 

@@ -12,6 +12,8 @@ from tests.docs.support.rules import printed
 from tests.tools.jobs.joins import JOB_ID, KEY, OUTCOMES, STEP, WAITS, suspended_parent
 from tests.tools.web.job_page import state_on
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.fixture
 def family(redis):

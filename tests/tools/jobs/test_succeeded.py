@@ -87,6 +87,7 @@ def test_options_that_do_not_apply_are_refused(redis, words):
         redis.execute_command(f"XJOB SCAN mail workers {words}")
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("search_s", [0, 60])
 def test_partitions_are_merged_newest_first(redis, call, reader, monkeypatch, search_s):
     create(redis, *PARTITIONS)
@@ -107,6 +108,7 @@ def test_partitions_are_merged_newest_first(redis, call, reader, monkeypatch, se
     assert ("state", "succeeded") in page.forms["jobs"].fields
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(("user", "stays"), [("viewer", False), ("ops", True)])
 def test_a_job_is_shown_by_either_id(server, redis, call, reader, user, stays):
     entry = succeed(redis, result='"<i>sent' + "x" * 2000, stays=stays)

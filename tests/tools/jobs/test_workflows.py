@@ -23,6 +23,8 @@ from felixresp.tools.queries.queues.restart import Restart
 from tests.docs.support.rules import printed
 from tests.tools.jobs.test_steps import page_of, sign_in_as
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 ASK = "/ask?do=redrive&key=pay&group=workers&which=match"
 WANTED = ["lenient", "lenient waits", "nested", "no child", "plain", "sibling"]
 ORPHANS = ["caught", "caught nested waits", "caught waits", "discarded"]

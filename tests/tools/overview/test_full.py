@@ -24,6 +24,8 @@ from tests.support.waiting import WAIT_S, until
 from tests.tools.overview.conftest import Tools
 from tests.tools.web.reader import Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 RESULT = json.dumps({"status": "SUCCESSFUL", "return_value": "x" * 50_000})
 
 

@@ -18,6 +18,8 @@ from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S
 from tests.tools.web.job_page import state_on
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 LOOK = 3
 KEYS = partition_keys("mail", 8)
 

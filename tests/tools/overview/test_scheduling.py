@@ -9,6 +9,8 @@ import pytest
 
 from tests.tools.web.job_page import state_on
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 DUE_MS, DUE = 4_102_444_800_000, "2100-01-01 00:00:00"
 CREATE = "XGROUP CREATE s g 0 MKSTREAM"
 MARKUP = "<i>\x1b"

@@ -7,6 +7,8 @@ import pytest
 
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 NAME = "<b>send</b>"
 SINCE = r"Failing since (\d{4}-\d\d-\d\d )?\d\d:\d\d"
 

@@ -123,6 +123,7 @@ def test_a_claim_is_known_to_be_renewed(settings, renewal, renewed):
     assert as_dict(driver.show("XEXPLAIN s g 1-0"))["renewed"] == renewed
 
 
+@pytest.mark.slow(everywhere=True)
 def test_patterns_are_counted_and_matched_in_small_steps():
     _, driver = started("max-attempts 0")
     add(driver, 450)
@@ -249,6 +250,7 @@ def test_only_a_task_queue_needs_a_group(tools):
     assert "No consumer group" not in tools.call("queues")
 
 
+@pytest.mark.slow(everywhere=True)
 def test_the_tools_say_that_jobs_run_twice_and_how_to_stop_it(tools):
     tools.ask(
         "XADD 'my mail' 1 f v",

@@ -18,6 +18,8 @@ from tests.tools.jobs.test_steps import sign_in_as
 from tests.tools.jobs.test_succeeded import create, succeed
 from tests.tools.web.reader import Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 NO_NAMES_RELEASE = "cdbdd8632497c3d630ab20ddb2a6f30cabbfdec5"  # 0.7.0
 
 

@@ -9,6 +9,8 @@ from felixresp.tasks import App
 from felixresp.tools.web.pages import workers
 from tests.tools.jobs.joins import JOB_ID, suspended_parent
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def test_workers_come_longest_first_in_pages(reader, call, redis, mail, monkeypatch):
     monkeypatch.setattr(workers, "ROWS", 1)

@@ -12,6 +12,8 @@ from tests.support import fork_server
 from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.process import pages
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.mark.slow
 def test_it_serves_the_pages_until_it_is_told_to_end(server: ServerProcess) -> None:

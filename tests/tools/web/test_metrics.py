@@ -92,6 +92,7 @@ def test_a_server_that_is_away_is_told() -> None:
     assert samples() == {"felixresp_up": 0}
 
 
+@pytest.mark.slow(everywhere=True)
 def test_series_are_bounded_whatever_there_is() -> None:
     names = [b"s%d" % number for number in range(metrics.WORST)]
     worst = [row(name, *[b"g%d" % at for at in range(20)]) for name in names]

@@ -6,6 +6,8 @@ import pytest
 
 from tests.tools.web.jobs import bury
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 DEAD = "/dead?key=mail&group=workers"
 
 

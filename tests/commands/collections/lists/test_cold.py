@@ -16,6 +16,8 @@ from tests.storage.postgresql.harness import PostgresHarness
 
 from .stored import Stored
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 JOBS = [b"%04d" % number * 1024 for number in range(400)]  # Four to a chunk.
 
 

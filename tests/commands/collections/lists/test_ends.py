@@ -9,6 +9,8 @@ from tests.storage.harness import JournalHarness, small
 
 from .stored import Stored
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 NEAR = 300  # Beyond the unpacked end, in a chunk.
 SCRIPT = "return redis.call('lrem', 'q', 1, ARGV[1])"
 

@@ -13,6 +13,8 @@ from tests.storage.postgresql.harness import PostgresHarness
 
 from .stored import Stored
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 KEYS = b"a", b"a", b"a", b"b", b"c"
 ELEMENTS = [b"", b"\r\n", b"1", b"2", *(b"%d" % n * 3000 for n in range(6))]
 

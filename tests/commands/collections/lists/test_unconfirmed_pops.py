@@ -180,6 +180,7 @@ def test_a_sent_pop_stays_unconfirmed_until_its_receiver_goes_on():
         assert recovered(store) == [b"b"]
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("reads", [True, False])
 def test_a_reply_is_unconfirmed_until_the_socket_has_all_of_it(reads):
     with RunningServer(MemoryStore(Settings())) as running:

@@ -144,6 +144,7 @@ def test_the_list_has_what_a_plain_list_has(
     assert [row[1] for row in some] == ids[:count]
 
 
+@pytest.mark.slow(everywhere=True)
 @given(lists, filters, steps, st.integers(1, 20))
 def test_a_scan_meets_each_once_newest_death_first(
     dead: Sequence[Dead], chosen: Filters, step: int, count: int
@@ -158,6 +159,7 @@ def test_a_scan_meets_each_once_newest_death_first(
     assert [row["fields"] or [] for row in rows] == [list(d.fields) for d in newest]
 
 
+@pytest.mark.slow(everywhere=True)
 @given(lists, filters, steps)
 def test_reasons_are_counted(dead: Sequence[Dead], chosen: Filters, step: int) -> None:
     times: dict[tuple[str, str], list[int]] = {}
@@ -173,6 +175,7 @@ def test_reasons_are_counted(dead: Sequence[Dead], chosen: Filters, step: int) -
     assert [row[2] for row in rows] == sorted(map(len, times.values()), reverse=True)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("verb", ["REDRIVE", "DISCARD"])
 @given(lists, filters, steps, st.integers(0, 5))
 def test_all_does_what_its_dry_run_counted(

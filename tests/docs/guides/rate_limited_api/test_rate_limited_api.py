@@ -183,6 +183,7 @@ def test_a_429_uses_no_attempt(load, api, header, delay_s):
     assert (last.attempt, last.after_s) == (1, pytest.approx(2 * delay_s))
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_spent_quota_fails_the_pipeline_after_an_hour(load, api, client):
     def spent(call):
         client.execute_command("DEBUG ADVANCE", 25 * 60_000)
@@ -223,6 +224,7 @@ def test_a_kill_repeats_only_the_call_that_it_interrupts(load, api, workers):
     assert sorted(api.calls) == ["A B", "A B", "a", "b"]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_each_job_waits_for_the_tokens_of_those_before_it(load, client):
     summaries = load(BUDGET)
     tokens = HOUR_S * summaries.TOKENS_PER_SECOND
@@ -248,6 +250,7 @@ def test_only_a_kill_within_the_step_reserves_again(load, api, workers, client):
     assert client.info("commandstats")["cmdstat_eval"]["calls"] == 2
 
 
+@pytest.mark.slow(everywhere=True)
 def test_only_the_last_edit_is_summarized(load, server, api, client, capsys):
     summaries = load(DEBOUNCE, more=LONG_DELAYS)
     PAGE.run_prompts(DEBOUNCE, {}, server.url)
@@ -260,6 +263,7 @@ def test_only_the_last_edit_is_summarized(load, server, api, client, capsys):
     assert client.ttl("llm:edit:doc-7") > 0
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_new_edit_replaces_one_that_is_retrying(load, api):
     def edit_again(call):
         edited.enqueue("doc-7", "new")

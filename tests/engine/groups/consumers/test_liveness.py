@@ -100,6 +100,7 @@ def test_a_heartbeat_gives_the_whole_learned_time_again() -> None:
     assert world.owed == []
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_worker_with_very_many_claims_is_given_up_a_thousand_at_a_time() -> None:
     """Nobody else waits for it, neither when it goes nor when its time is over."""
     world = World(entries=2500, group_visibility_timeout_ms=30_000)

@@ -21,6 +21,8 @@ from felixresp.engine.streams.snapshots import (
 )
 from tests.scenarios.world import VISIBILITY_MS, World
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 Letter = tuple[DeadLetter, bool, Sequence[Attempt]]
 State = tuple[dict[EntryID, PendingRecord], dict[EntryID, Letter]]
 

@@ -67,6 +67,7 @@ def select(link):
     return link.execute("select 1")
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_wrong_password_leaves_no_cycle(login):
     login.set_password("new")
     login.write_password("old")

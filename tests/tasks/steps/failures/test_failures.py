@@ -256,6 +256,7 @@ def test_steps_outlast_a_late_retry(run, queues):
     assert days[0] > 100
 
 
+@pytest.mark.slow(everywhere=True)
 def test_handled_failures_are_not_kept_in_memory(run, shop):
     alive = weakref.WeakSet()
 

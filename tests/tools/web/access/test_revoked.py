@@ -13,6 +13,8 @@ from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.jobs import bury
 from tests.tools.web.reader import Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 LETTERS = "/dead?key=mail&group=senders"
 DISCARD = "/ask?do=discard&key=mail&group=senders"
 

@@ -15,6 +15,8 @@ from tests.support.server_process import ServerProcess
 from tests.tools.web.jobs import bury, is_connected
 from tests.tools.web.reader import Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 LETTERS = "/dead?key=mail&group=senders"
 
 

@@ -12,6 +12,8 @@ from felixresp.tools.web.queue_page import letter_list
 from tests.tools.web.jobs import bury
 from tests.tools.web.reader import Answer, Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 PAGE = "/dead?key=webhook&group=deliver"
 TIMEOUT, GONE = "timeout: no answer", "410 Gone"
 

@@ -15,6 +15,8 @@ from tests.support.server_process import HOST
 from tests.support.waiting import until
 from tests.tools.web.jobs import bury
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 HOUR_MS = 3_600_000
 HISTORY = side_key_bytes(b"mail", HISTORY_NAME)
 PAGE = "/queue?key=mail"
