@@ -37,6 +37,14 @@ _NO_RESTART = (
     "felixresp_restart cannot restart a server that it has not started: let"
     " felixresp_server give the url of a felixresp.testing.Server"
 )
+_LOADED_LATE = (
+    "felixresp_env needs the plugin before any conftest.py: add"
+    " -p felixresp.pytest_plugin to addopts"
+)
+_TWO_SERVERS = (
+    "felixresp_env has given the application another server than your felixresp_server:"
+    " remove that fixture, and call felixresp_settings in an autouse fixture instead"
+)
 _teardowns: dict[object, ExitStack] = {}  # By running test.
 _early_urls: dict[pytest.Config, str] = {}  # Of the runs with felixresp_env.
 
@@ -72,20 +80,29 @@ def _start_early(config: pytest.Config, names: list[str]) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Stop a run whose application may have got a real server, despite the setting."""
+    _check_variables(config)
+
+
+def pytest_collection_modifyitems(config: pytest.Config) -> None:
+    _check_variables(config)  # The test modules have imported the application by now.
+
+
+def _check_variables(config: pytest.Config) -> None:
+    """Stop a run whose application may have a real server, despite felixresp_env."""
     for name in config.getini("felixresp_env"):
         if config not in _early_urls:
-            msg = (
-                "felixresp_env needs the plugin before any conftest.py: add"
-                " -p felixresp.pytest_plugin to addopts"
-            )
-            raise pytest.UsageError(msg)
-        if not os.environ.get(name, "").startswith(_early_urls[config]):
+            raise pytest.UsageError(_LOADED_LATE)
+        if not _has_early_server(config, os.environ.get(name, "")):
             msg = (
                 f"felixresp_env has set {name}, but a conftest.py, a plugin or a .env"
                 " file has changed it: set it in only one place"
             )
             raise pytest.UsageError(msg)
+
+
+def _has_early_server(config: pytest.Config, url: str) -> bool:
+    """The scheme and the database may differ."""
+    return urlsplit(_early_urls[config]).netloc in url
 
 
 @pytest.fixture(scope="session")
@@ -118,7 +135,14 @@ def felixresp_url(felixresp_server: str, request: pytest.FixtureRequest) -> str:
     Those from ``felixresp_settings`` do not.
     """
     _teardown(request)  # It then runs after all fixtures that use the server.
+    config = request.config
+    if config in _early_urls and not _has_early_server(config, felixresp_server):
+        pytest.fail(_TWO_SERVERS, pytrace=False)
     address = urlsplit(felixresp_server)
+    if address.password:
+        with ExitStack() as held, _failing_the_test():
+            _control(felixresp_server, held).send(("FLUSHALL",))
+        return felixresp_server
     host_port = address.hostname, address.port
     with socket.create_connection(host_port, _TIMEOUT_S) as connection:
         connection.sendall(b"FLUSHALL\r\n")

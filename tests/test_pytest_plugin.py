@@ -4,7 +4,9 @@ notice it."""
 from __future__ import annotations
 
 import os
+import re
 import select
+import shutil
 import signal
 import subprocess
 import sys
@@ -169,7 +171,7 @@ from felixresp.testing import Server
 
 @pytest.fixture(scope="session", params=["", "/0"])
 def felixresp_server(request):
-    with Server() as server:
+    with Server("--requirepass=secret") as server:
         yield server.url + request.param
 
 def test_it(felixresp_restart):
@@ -227,11 +229,12 @@ def test_the_page_shows_tests_that_pass(environment: dict[str, str]) -> None:
 @pytest.mark.slow
 def test_the_page_shows_a_test_in_node(tmp_path: Path) -> None:
     (tmp_path / "jobs.test.js").write_text(*Page("guides/testing.md").blocks("js"))
-    twice = "node --test && node --test"  # The second begins with the clock ahead.
+    shutil.copy(tmp_path / "jobs.test.js", tmp_path / "next.test.js")
+    (command,) = re.findall(
+        "`(felixresp test node .*)`", Page("guides/testing.md").text
+    )
 
-    said = paste(f"NODE_PATH={NODE_MODULES} felixresp test sh -c '{twice}'", tmp_path)
-
-    assert said.count("pass 1") == 2
+    assert "pass 2" in paste(f"NODE_PATH={NODE_MODULES} {command}", tmp_path)
 
 
 @pytest.mark.slow
@@ -329,18 +332,37 @@ def test_the_server_starts_before_any_import(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("line", "expected"),
-    [
-        ("os.environ['REDIS_URL'] += '/1'", "1 passed"),
-        ("os.environ['REDIS_URL'] = 'redis://real'", "set it in only one place"),
-    ],
+    ("in_conftest", "options"), [(True, ()), (False, ()), (False, ("-n1",))]
 )
 def test_a_run_stops_if_the_variable_gets_another_server(
-    early: dict[str, str], tmp_path: Path, line: str, expected: str
+    early: dict[str, str], tmp_path: Path, in_conftest: bool, options: tuple[str, ...]
 ) -> None:
-    (tmp_path / "conftest.py").write_text(f"import os\n{line}")
+    (tmp_path / "shop.py").write_text("import os; os.environ['REDIS_URL'] = 'redis://'")
+    (tmp_path / "conftest.py").write_text("import shop" if in_conftest else "")
 
-    assert expected in run_tests("def test_it(): pass", early)
+    said = run_tests("import shop\ndef test_it(): pass", early, *options)
+
+    assert "set it in only one place" in said, said
+    assert "1 passed" not in said
+
+
+@pytest.mark.slow
+def test_the_variable_may_get_another_scheme_and_database(
+    early: dict[str, str], tmp_path: Path
+) -> None:
+    url = "os.environ['REDIS_URL']"
+    change = f"import os; {url} = {url}.replace('redis', 'felixresp') + '/1'"
+    (tmp_path / "conftest.py").write_text(change)
+
+    assert "1 passed" in run_tests("def test_it(): pass", early)
+
+
+@pytest.mark.slow
+def test_the_fixtures_refuse_a_second_server(early: dict[str, str]) -> None:
+    said = run_tests(OVERRIDDEN, early)
+
+    assert "2 errors" in said, said
+    assert "another server than your felixresp_server" in said
 
 
 @pytest.mark.slow

@@ -44,7 +44,8 @@ def outage(url: str) -> Iterator[Outage]:
         A context manager, which gives an ``Outage``.
 
     Raises:
-        ServerError: The server is not for tests. Nothing was changed.
+        ServerError: The server refuses ``DEBUG ADVANCE``, as Redis and each server that
+            is not started with ``--durability none`` do. Nothing was changed.
 
     Examples:
         ```python
@@ -64,7 +65,7 @@ def outage(url: str) -> Iterator[Outage]:
         try:
             control.require_test_server()
         except ServerError as error:
-            msg = f"an outage needs a server for tests, and this is none: {error}"
+            msg = f"an outage needs a server for tests, and its admin user: {error}"
             raise ServerError(msg) from None
         earlier = control.send(("CONFIG", "GET", "maxclients"))
         control.send(("CONFIG", "SET", "maxclients", 1))  # The control's connection.

@@ -100,7 +100,11 @@ class Server:
 
         The server is killed with SIGKILL, so all connections break. It keeps each write
         that it has acknowledged, as a durable server does. It also keeps its settings
-        and users, and its clock stays as far ahead as it was.
+        and users, and its clock stays as far ahead as it was. As in any crash, running
+        jobs are redelivered, unless their group has ``durable-claims``.
+
+        Afterwards ``advance`` and ``reset`` sign in anew, as the default user with
+        ``requirepass``. So they fail if an ACL rule has locked that user.
 
         Raises:
             ServerError: An ``outage`` is going on, or this is a fork of the process
@@ -120,7 +124,8 @@ class Server:
                 self._process.restart(state)
             except DidNotStart as error:
                 raise ServerError(str(error)) from None
-            control.reconnect(os.fsencode(state.settings["requirepass"]))
+            with suppress(ServerError):  # If it is locked out, its next use says so.
+                control.reconnect(os.fsencode(state.settings["requirepass"]))
 
     def close(self) -> None:
         """Stop the server, and delete its data."""

@@ -98,6 +98,21 @@ def test_a_write_that_is_acknowledged_during_the_restart_stays(server, r):
 
 
 @pytest.mark.slow
+def test_a_locked_default_user_stays_locked():
+    with Server() as server, connect(server.url) as r:
+        server.reset()
+        r.execute_command("ACL SETUSER ann on >secret +ping")
+        r.execute_command("ACL SETUSER default off")
+
+        server.restart()
+
+        with connect(server.url.replace("//", "//ann:secret@")) as ann:
+            assert ann.ping()
+        with pytest.raises(ServerError, match="NOAUTH"):
+            server.reset()
+
+
+@pytest.mark.slow
 def test_a_server_that_refuses_to_save_is_not_killed():
     with Server() as server, connect(server.url) as r:
         r.execute_command("ACL SETUSER default -save")

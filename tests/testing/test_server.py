@@ -116,10 +116,13 @@ def test_a_fork_leaves_the_server_alone_and_the_exit_ends_it(tmp_path):
         ("--unixsocket={folder}/socket",),
         ("--logfile={folder}/log", "--log-format=json", "--loglevel=warning"),
         ("--durability=always",),
+        ("--aclfile=users.acl",),
     ],
     ids=" ".join,
 )
-def test_the_url_reaches_a_server_with_any_flags(flags, tmp_path):
+def test_the_url_reaches_a_server_with_any_flags(flags, tmp_path, monkeypatch):
+    (tmp_path / "users.acl").touch()
+    monkeypatch.chdir(tmp_path)
     flags = [flag.format(folder=tmp_path) for flag in flags]
     with Server("--group-mode=redis", *flags) as server, connect(server.url) as r:
         r.set("order", 1)

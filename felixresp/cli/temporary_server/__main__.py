@@ -54,6 +54,8 @@ def _read_settings(directory: str, flags: Sequence[str]) -> Settings:
         _refuse(f"{_OWN_DATA}; leave out --store")
     if settings.shards:
         _refuse("a server for tests is a single process; leave out --shards")
+    if settings.aclfile:  # It would be looked for in the new, empty directory.
+        settings.aclfile = os.path.abspath(settings.aclfile)
     return settings
 
 

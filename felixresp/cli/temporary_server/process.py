@@ -95,7 +95,7 @@ class TemporaryServer:
             if line.startswith(READY):
                 return line.removeprefix(READY).strip()
             output += line
-        msg = f"felixresp did not start: {output.strip()}"
+        msg = f"the server did not start: {output.strip()}"
         raise DidNotStart(msg, max(process.wait(), 1))
 
     def _kill(self) -> None:

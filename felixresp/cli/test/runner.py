@@ -1,8 +1,9 @@
-"""Run a command so that each signal reaches it once.
+"""Run a command, and pass on the signals that it has not got itself.
 
 A second SIGINT would cut a test's teardown short. With a terminal, the command stays in
 our process group, so that a debugger, Ctrl-C and Ctrl-Z work. Without one it gets a
-group of its own, because an IDE or CI may signal our whole group.
+group of its own, because an IDE or CI may signal our whole group. With a terminal,
+such a signal to our group arrives twice: nothing tells it from one that is only for us.
 """
 
 from __future__ import annotations
