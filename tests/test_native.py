@@ -337,6 +337,6 @@ def test_what_makes_no_sense_is_an_exception(call: Any) -> None:
         call(native())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_no_byte_beyond_its_own_is_touched() -> None:
     repeat_checked(__file__)

@@ -24,7 +24,7 @@ from tests.bench.streams import (
 from tests.bench.tasks import coroutines, outbox
 from tests.support.needs import REFERENCE_REDIS, needs
 
-pytestmark = [needs("gcc", REFERENCE_REDIS), pytest.mark.slow]
+pytestmark = [needs("gcc", REFERENCE_REDIS), pytest.mark.long]
 
 # fmt: off
 RUNS: dict[str, Callable[[], Iterator[str]]] = {

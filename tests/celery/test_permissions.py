@@ -18,13 +18,14 @@ from tests.docs.support.rules import (
     used,
 )
 from tests.support.server_process import HOST, ServerProcess
+from tests.support.sweeps import long_after
 from tests.support.waiting import WAIT_S, until
 
 pytestmark = pytest.mark.slow
 WORKER = "one@here"
 
 
-@pytest.fixture(scope="module", params=["one server", "shards"])
+@pytest.fixture(scope="module", params=long_after(1, ["one server", "shards"]))
 def server(request, tmp_path_factory):
     flags = shard_flags() if request.param == "shards" else []
     with ServerProcess.start(tmp_path_factory.mktemp("data"), *flags) as running:

@@ -8,7 +8,7 @@ from conformance.__main__ import main as compare
 from conformance.golden.__main__ import main as golden
 from conformance.golden.record import main as record
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 _LIBRARY = "#!lua name=shop\nredis.register_function('one', function() return 1 end)"
 
 

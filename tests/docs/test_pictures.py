@@ -12,7 +12,7 @@ from tests.support.repository import DOCS
 
 
 @needs("chromium", "chromedriver")
-@pytest.mark.slow
+@pytest.mark.long
 def test_it_takes_every_picture_of_the_dashboard(tmp_path: Path) -> None:
     files = list(take_pictures(tmp_path, minutes=1))
 

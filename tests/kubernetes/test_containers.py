@@ -15,7 +15,7 @@ from tests.support.repository import ROOT
 from tests.support.waiting import WAIT_S
 from tests.tools.web.access.test_scraping import header
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 def get(address, port, path, **headers):

@@ -20,7 +20,7 @@ from tests.shards.nodes import key_in
 from tests.support import waiting
 from tests.support.password_change import commands
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 NEW = "newsecret"
 ACCEPT_BOTH, ADD_KEY, DROP_OLD, REPLACE_KEY, RESTART = commands("kubernetes", NEW)
 STREAMS = [key_in(shard, 8, "jobs") for shard in range(8)]

@@ -13,10 +13,13 @@ import pytest
 from tests.server.failover.test_redirect import until_known
 from tests.support.postgresql import store_flags
 from tests.support.server_process import ServerProcess, free_port
+from tests.support.sweeps import long_after
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", [0, 1], ids=["by the owner", "by another"])
+@pytest.mark.parametrize(
+    "first", long_after(1, [0, 1]), ids=["by the owner", "by another"]
+)
 def test_jobs_and_messages_go_on_with_the_next_owner(
     first: int, scripts: Path, database: str, tmp_path: Path
 ) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.released.state import DELIVERIES, deliveries, state
+from tests.released.versions import numbers
 from tests.shards.nodes import Node
 from tests.support import fork_server
 from tests.support.needs import find, require
@@ -26,13 +27,17 @@ from tests.support.wire import Wire, entry_ids, named
 
 HERE = Path(__file__).parent
 USERS = ("--aclfile", "users.acl")
+NEWEST = max((path.parent.name for path in HERE.glob("*/killed.tar.gz")), key=numbers)
 
 
 def length_of(store: Path):
-    """The mark of a store's test. One store of the oldest release is quick."""
-    if store.name != "killed.tar.gz":
-        return pytest.mark.slow
-    return () if store.parent.name == "0.1.0" else pytest.mark.slow(everywhere=True)
+    """The mark of a store's test. CI's run for each change opens all stores of the last
+    release, and of each earlier one those that were killed and its backup."""
+    release = store.parent.name
+    if store.name == "killed.tar.gz":
+        return () if release == "0.1.0" else pytest.mark.slow(everywhere=True)
+    is_sampled = store.name in ("postgresql-killed.sql.gz", "running.backup")
+    return pytest.mark.slow if is_sampled or release == NEWEST else pytest.mark.long
 
 
 STORES = [
@@ -41,7 +46,10 @@ STORES = [
     for path in sorted(HERE.glob(f"*/*.{ending}"))
     if "interrupted" not in path.name
 ]
-INTERRUPTED = [str(p.relative_to(HERE)) for p in sorted(HERE.glob("*/*interrupted.*"))]
+INTERRUPTED = [
+    pytest.param(str(path.relative_to(HERE)), marks=length_of(path))
+    for path in sorted(HERE.glob("*/*interrupted.*"))
+]
 
 
 def unpack(archive: Path, directory: Path) -> None:
@@ -99,7 +107,6 @@ def check_that_it_opens_whole(store: Path, directory: Path, flags) -> None:
             assert server.terminate() == 0, server.lines
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", INTERRUPTED)
 def test_an_interrupted_restore_is_refused_until_it_is_repeated(
     name, tmp_path, request

@@ -59,7 +59,7 @@ def processes_in(directory: Path) -> list[str]:
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_recorded_store_opens_whole(version, tmp_path):
     store = tmp_path / version / STORE
     with recording(version, store.parent) as process:
@@ -72,7 +72,7 @@ def test_a_recorded_store_opens_whole(version, tmp_path):
     check_that_it_opens_whole(store, tmp_path, load(store, tmp_path, ""))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_interrupted_run_leaves_no_files_and_no_processes(version, tmp_path):
     with recording(version, tmp_path / version) as process:
         until(lambda: any(tmp_path.glob("*/*/lmdb")))

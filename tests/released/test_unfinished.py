@@ -18,10 +18,11 @@ from tests.celery.running import ALONE
 from tests.cli.calls import Calls
 from tests.released.versions import numbers
 from tests.support.server_process import ServerProcess, environment
+from tests.support.sweeps import long_after
 from tests.support.waiting import until
 
 HERE = Path(__file__).parent
-ARCHIVES = sorted(HERE.glob("*/unfinished.tgz"))
+ARCHIVES = sorted(HERE.glob("*/unfinished.tgz"), key=lambda p: numbers(p.parent.name))
 # The notes that a release added, if any. An archive has the earlier jobs too.
 BEGUN = {
     "0.4.0": ["approval began", "total began"],
@@ -84,7 +85,9 @@ def running(directory: Path, module: str, *words: str):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.parent.name)
+@pytest.mark.parametrize(
+    "archive", long_after(1, reversed(ARCHIVES)), ids=lambda path: path.parent.name
+)
 def test_unfinished_jobs_finish_and_no_step_runs_twice(archive, tmp_path, monkeypatch):
     def notes() -> list[str]:
         return sorted((tmp_path / "notes").read_text().splitlines())

@@ -34,6 +34,7 @@ from tests.support.server_process import (
     ServerProcess,
     free_port,
 )
+from tests.support.sweeps import long_after
 from tests.support.waiting import until
 
 LAST_RELEASE = "eb14d7645da846fc35782f0c9af1b0b2867dd179"  # 0.8.0
@@ -146,7 +147,7 @@ def stored_format(url: str) -> int:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("release", "kill"),
-    [("last", False), ("last", True), ("earlier", False), ("old", True)],
+    long_after(2, [("last", False), ("last", True), ("earlier", False), ("old", True)]),
 )
 def test_a_rolling_upgrade_loses_nothing(request, release, servers, database, kill):
     first, second = servers.ports
@@ -241,7 +242,7 @@ def expect_a_message(sender: int, receiver: int) -> None:
         )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_new_standby_can_be_rolled_back(old, servers, database):
     first, second = servers.ports
     servers.begin(old, NEW)
@@ -254,7 +255,7 @@ def test_a_new_standby_can_be_rolled_back(old, servers, database):
     assert servers.violations() == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_old_standby_never_takes_over_upgraded_data(old, database, tmp_path):
     """The wrong order: the old standby proxies, and tries in vain when it is alone."""
     with ExitStack() as stack:

@@ -129,7 +129,7 @@ def test_a_node_that_is_cut_off_serves_nothing_and_loses_nothing(cluster):
     until(lambda: (address_of(isolated),) in query(cluster.url, RUNNING))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @needs("network namespaces", "initdb")
 def test_a_node_that_reaches_only_postgresql_gives_up_its_shards(cluster):
     network = cluster.network

@@ -143,7 +143,7 @@ def test_shards_follow_a_name_to_its_new_address(tmp_path, database):
         until(lambda: "give each node its own --node-name" in other.log)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_nodes_of_release_0_3_are_replaced_by_named_ones(tmp_path, database):
     (tree := tmp_path / "release").mkdir()
     wrapper = wrapper_for(FORMAT_2_RELEASE, tree)

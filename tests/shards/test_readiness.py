@@ -23,6 +23,7 @@ from tests.shards.nodes import Node, is_open, key_in, owners, shards_list
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.sweeps import long_after
 from tests.support.waiting import first_item, until
 from tests.support.wire import Lost, Refused, Wire
 
@@ -55,7 +56,7 @@ def cut(proxy):
     proxy.silence_all()
 
 
-@pytest.mark.parametrize("shards", [0, 2])
+@pytest.mark.parametrize("shards", long_after(1, [0, 2]))
 def test_only_an_outage_of_its_own_fails_the_probe(
     shards, stack, postgres, database, tmp_path
 ):

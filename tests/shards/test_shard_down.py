@@ -37,6 +37,7 @@ from tests.shards import outage_app
 from tests.shards.nodes import Node, key_in
 from tests.support.repository import ROOT
 from tests.support.server_process import HOST, environment
+from tests.support.sweeps import long_after
 from tests.support.waiting import WAIT_S, until
 from tests.tools.web.reader import Reader
 
@@ -179,7 +180,9 @@ class Outage:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("how", "shard"), [("SIGSTOP", 0), ("SIGKILL", 1)])
+@pytest.mark.parametrize(
+    ("how", "shard"), long_after(1, [("SIGSTOP", 0), ("SIGKILL", 1)])
+)
 @patch("felixresp.worker.client._OUTAGE_MAX_S", 3)  # It does not apply to a shard.
 @patch("felixresp.cli.admin.invocation._FAILOVER_S", 0)
 def test_everything(how, shard, tmp_path, tool, caplog):

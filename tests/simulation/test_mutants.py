@@ -12,7 +12,7 @@ QUICK = {"stale receipt accepted": "RECEIPT_STALE", "cap off by one": "CAP"}
 
 
 @pytest.mark.parametrize("bug", QUICK)
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_planted_bug_is_found_by_the_promise_it_breaks(bug: str) -> None:
     mutant = next(mutant for mutant in MUTANTS if mutant.bug == bug)
 

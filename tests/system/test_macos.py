@@ -59,7 +59,7 @@ def mac(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Simulated]:
     assert simulated.noted("fsync") == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("part", "children"), [(0, 1), (1, 2)])
 def test_the_tutorial_prints_what_it_says(
     mac: Simulated, part: int, children: int

@@ -14,7 +14,7 @@ from tests.support.wire import Wire, named
 pytestmark = [pytest.mark.slow(everywhere=True), needs("gcc")]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("pipeline", [1, 16])
 def test_a_loop_acks_every_message(tmp_path: Path, pipeline: int) -> None:
     shape = Shape(producers=5, consumers=3, pipeline=pipeline, messages=500)

@@ -56,7 +56,7 @@ def calls(admin, command):
     return admin.info("commandstats")[f"cmdstat_{command.lower()}"]["calls"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", in_modes("loop", "drain"))
 def test_jobs_are_spread_over_the_streams_and_acked(server, admin, name):
     load = ALL[name]
@@ -72,7 +72,7 @@ def test_jobs_are_spread_over_the_streams_and_acked(server, admin, name):
     assert {(group["lag"], group["pending"]) for group in groups} == {(0, load.running)}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", in_modes("repeat"))
 def test_a_command_runs_once_for_each_message(server, admin, name):
     shape = run_small(server, ALL[name])
@@ -117,7 +117,7 @@ def test_a_load_fails_if_its_user_lacks_a_permission(server, admin, name, comman
     assert (USER, command) in {(e["username"], e["object"]) for e in admin.acl_log()}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @needs(REFERENCE_REDIS, "initdb")
 @pytest.mark.parametrize(
     "name",

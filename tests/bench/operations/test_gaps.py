@@ -10,7 +10,7 @@ from tests.support.needs import REFERENCE_REDIS, needs
 pytestmark = needs(REFERENCE_REDIS)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_row_has_the_wait_of_both_servers() -> None:
     *_, row = gaps.measure(["XPENDING"], scale=0.001)
 

@@ -7,7 +7,7 @@ import pytest
 from tests.bench.operations import pages
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_each_page_has_a_row_for_both_kinds_of_reasons(monkeypatch) -> None:
     monkeypatch.setattr(pages, "longest_wait_ms", lambda _, load: load() or 0)
     monkeypatch.setattr(pages, "wait_until_quiet", lambda _: None)

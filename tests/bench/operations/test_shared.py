@@ -13,7 +13,7 @@ pytestmark = needs("gcc", REFERENCE_REDIS, "initdb")
 DELAY_MS = 20
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("standbys", [1, 2])
 def test_a_distant_enqueue_waits_for_the_primary_and_for_its_standby(
     monkeypatch: pytest.MonkeyPatch, standbys: int

@@ -14,7 +14,7 @@ pytestmark = needs("gcc", REFERENCE_REDIS)
 
 
 @pytest.mark.parametrize("name", ["XADD 50 pipelined", "loop 40/10 slow disk"])
-@pytest.mark.slow
+@pytest.mark.long
 def test_every_side_of_a_goal_has_a_row(name: str) -> None:
     lines = goals.measure([name], rounds=1, messages=200)
 
@@ -23,7 +23,7 @@ def test_every_side_of_a_goal_has_a_row(name: str) -> None:
     assert {line.count("|") for line in (header, rule, *rows)} == {header.count("|")}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_plain_side_runs_no_compiled_module() -> None:
     with running([goals.PLAIN]) as (server,):
         mapped = Path(f"/proc/{server.pid}/maps").read_text().split()

@@ -7,6 +7,7 @@ import pytest
 from tests.celery.events.brokers import Felixresp, Redis
 from tests.celery.events.table import EVENTS, run
 from tests.support.needs import REFERENCE_REDIS, needs
+from tests.support.sweeps import long_after
 
 pytestmark = pytest.mark.slow
 
@@ -14,12 +15,15 @@ pytestmark = pytest.mark.slow
 # The IDs are the pools: tox's oldest-celery would select some events by their names.
 @pytest.mark.parametrize(
     ("event", "pool", "seconds"),
-    [
-        # A new primary waits 15 s, and in this pool only the heartbeats reconnect.
-        ("failover", "solo", 17),
-        ("idle-proxy", "prefork", 7),  # A closed connection has a grace of 5 s.
-        ("frozen-worker", "gevent", 0),
-    ],
+    long_after(
+        1,
+        [
+            # A new primary waits 15 s, and in this pool only the heartbeats reconnect.
+            ("failover", "solo", 17),
+            ("idle-proxy", "prefork", 7),  # A closed connection has a grace of 5 s.
+            ("frozen-worker", "gevent", 0),
+        ],
+    ),
     ids=["solo", "prefork", "gevent"],
 )
 def test_an_event(tmp_path, event, pool, seconds):

@@ -65,7 +65,7 @@ def test_a_sample_of_workers_and_faults(case):
     check(case)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_all_workers_and_faults():
     for case in CASES:
         check(case)

@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.replies import as_dict
 from tests.support.seeds import SEED, rounds
+from tests.support.sweeps import long_after
 
 from .fleet import Fleet
 from .jobs import GRACE_MS, TIMEOUT_MS
@@ -62,7 +63,7 @@ def test_a_longer_timeout_never_delivers_a_job_more_often(number):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", range(rounds(40)))
+@pytest.mark.parametrize("number", long_after(5, range(rounds(40))))
 def test_the_advice_repeats_only_the_jobs_of_a_killed_worker(number):
     fleet = Fleet(f"{SEED} {number}", "redis", habits=True)
     library = fleet.library

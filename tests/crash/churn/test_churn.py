@@ -22,12 +22,14 @@ CHILD_KILLS = [Faults.kill_shard, Faults.kill_router]
 NODE_RESTARTS = [Faults.kill_node, Faults.restart_node]
 
 
+@pytest.mark.long
 def test_shards_in_a_directory(tmp_path):
     plan = (STALLS + CHILD_KILLS) * rounds(1)
     with Node(tmp_path, shards=2) as node:
         run(Cluster([node], 2), plan, SEED)
 
 
+@pytest.mark.long
 def test_shards_that_split(tmp_path, database):
     plan = [Faults.split, *[Faults.long_stall, Faults.kill_shard] * rounds(1)]
     with Node(tmp_path, shards=2, store=database) as node:
@@ -43,6 +45,7 @@ def test_a_primary_and_its_standby(tmp_path, database):
         run(Cluster([first, second], 1, database), plan, SEED)
 
 
+@pytest.mark.long
 def test_two_nodes_with_shards(tmp_path, database):
     plan = [Faults.long_stall, Faults.restart_node]
     if SEED:  # Too costly for every run.

@@ -15,7 +15,7 @@ SEED = int(os.environ.get("FELIXRESP_FAULTS_SEED", "0"))
 
 
 @pytest.mark.usefixtures("postgresql")
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_fault_at_a_message_loses_nothing_and_one_server_serves(tmp_path) -> None:
     with Runner(tmp_path, SEED, jobs=SAMPLE) as runner:
         points = runner.discover()

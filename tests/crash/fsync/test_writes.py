@@ -19,6 +19,7 @@ from tests.crash.fsync.trace import Trace, strace
 from tests.crash.fsync.writes import MODES, Write
 from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
+from tests.support.sweeps import long_after
 from tests.support.wire import Wire
 
 SMALL_SEGMENTS = "--journal-segment-bytes=1mb"  # the trace holds all that is written
@@ -53,7 +54,7 @@ def test_each_command_that_writes_has_a_line() -> None:
 
 
 @needs("ptrace")
-@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("mode", long_after(1, MODES))
 @pytest.mark.slow
 def test_what_a_command_wrote_is_durable_when_it_answers(
     tmp_path: Path, mode: str

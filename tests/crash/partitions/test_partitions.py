@@ -9,7 +9,7 @@ from tests.crash.partitions.run import NEEDS, Plan, run, shuffled_faults
 from tests.support.needs import needs
 from tests.support.seeds import SEED, rounds
 
-pytestmark = [pytest.mark.slow, needs(*NEEDS)]
+pytestmark = [pytest.mark.long, needs(*NEEDS)]
 
 
 def test_one_primary_stays_correct_and_its_clients_are_served(tmp_path):

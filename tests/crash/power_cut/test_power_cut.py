@@ -8,12 +8,13 @@ from tests.crash.power_cut.loads import LOADS
 from tests.crash.power_cut.recording import Recording
 from tests.crash.power_cut.run import sample, violations
 from tests.support.needs import needs
+from tests.support.sweeps import long_after
 
 pytestmark = [pytest.mark.slow, needs("ptrace", "prlimit")]
 CUTS = 14
 
 
-@pytest.mark.parametrize("load", LOADS)
+@pytest.mark.parametrize("load", long_after(3, LOADS))
 def test_a_power_cut_leaves_what_was_acknowledged(load, tmp_path) -> None:
     recording = Recording(load, tmp_path, seed=0)
     cases = sample(recording, CUTS, seed=0)

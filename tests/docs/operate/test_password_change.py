@@ -19,6 +19,7 @@ from tests.support import fork_server
 from tests.support.password_change import commands
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess
+from tests.support.sweeps import long_after
 from tests.support.waiting import WAIT_S, until
 
 pytestmark = pytest.mark.slow
@@ -85,7 +86,7 @@ class Servers:
         return all(probe.returncode == 0 for probe in probes)
 
 
-@pytest.fixture(params=["standbys", "shards"])
+@pytest.fixture(params=long_after(1, ["standbys", "shards"]))
 def servers(request, database, tmp_path):
     def start(number, password):
         flags = f"--requirepass={password}", f"--node-name=node{number}"

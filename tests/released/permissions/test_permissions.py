@@ -68,6 +68,7 @@ def test_every_command_with_keys_channels_or_groups(ports):
         assert len(missing) != 1, missing  # Neither: the last release lacks it.
 
 
+@pytest.mark.long
 def test_fast_paths_alone_in_transactions_and_in_scripts(ports):
     seen = play(ports, "fast_paths", 70)
 
@@ -79,6 +80,7 @@ def test_fast_paths_alone_in_transactions_and_in_scripts(ports):
             assert not rare(seen, f"{place}:{name}", "allowed refused", 10)
 
 
+@pytest.mark.long
 def test_a_user_changes_while_connected_and_in_a_transaction(ports):
     seen = play(ports, "changes", 50)
 

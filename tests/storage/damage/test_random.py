@@ -19,6 +19,7 @@ from tests.storage.damage.contents import number
 from tests.support import fork_server
 from tests.support.seeds import SEED, rounds
 from tests.support.server_process import DidNotStart, ServerProcess
+from tests.support.sweeps import long_after
 from tests.support.wire import Wire
 
 ROUNDS = int(os.environ.get("FELIXRESP_DAMAGE_ROUNDS", rounds(2)))
@@ -88,7 +89,7 @@ def is_named(fact, said, kept_keys, checkpointed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("round_", range(ROUNDS))
+@pytest.mark.parametrize("round_", long_after(1, range(ROUNDS)))
 @pytest.mark.parametrize("kind", faults.KINDS)
 def test_damage_is_never_silent(kind, round_, originals, tmp_path):
     original, before = originals[

@@ -18,6 +18,7 @@ from felixresp.storage.formats.records import node_key
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.lmdb_file import CheckpointFile
 from tests.storage.harness import JournalHarness
+from tests.support.sweeps import long_after
 
 PAGE = 4096
 KEY = b"k" * 24
@@ -55,7 +56,7 @@ def cold(harness: JournalHarness, key: bytes = b"jobs") -> list[Node]:
 @pytest.mark.parametrize(
     "size", [500, 800, 1000, 1200, 1365, 1500, 2000, 2050, 2300, 2620, 2950, 3120, 4000]
 )
-@pytest.mark.parametrize("streams", [1, 50])
+@pytest.mark.parametrize("streams", long_after(1, [1, 50]))
 @pytest.mark.slow
 def test_entries_take_little_more_than_their_size(
     streams: int, size: int, tmp_path: Path

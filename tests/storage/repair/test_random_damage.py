@@ -19,6 +19,7 @@ from tests.storage.repair.samples import (
     overwrite,
     repair,
 )
+from tests.support.sweeps import long_after
 
 _undamaged = cache(contents)
 
@@ -60,7 +61,7 @@ def _damage(directory: Path, layout: Layout, random: Random) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seed", range(int(os.environ.get("FELIXRESP_REPAIR_SEEDS", "12")))
+    "seed", long_after(3, range(int(os.environ.get("FELIXRESP_REPAIR_SEEDS", "12"))))
 )
 def test_random_damage(samples: Path, tmp_path: Path, seed: int) -> None:
     random = Random(seed)

@@ -13,6 +13,7 @@ import pytest
 from tests.shards.nodes import Node, key_in
 from tests.storage.space.tmpfs import Tmpfs
 from tests.support.server_process import FELIXRESP, ServerProcess
+from tests.support.sweeps import long_after
 from tests.support.waiting import WAIT_S, until
 from tests.support.wire import Refused, Wire
 
@@ -89,7 +90,13 @@ def failed_checkpoints(server):
     return [line for line in server.lines if "cannot write" in line]
 
 
-@pytest.mark.parametrize("delete", [("DEL", "jobs"), ("XTRIM", "jobs", "MAXLEN", 0)])
+@pytest.mark.parametrize(
+    "delete",
+    [
+        ("DEL", "jobs"),
+        pytest.param(("XTRIM", "jobs", "MAXLEN", 0), marks=pytest.mark.long),
+    ],
+)
 def test_deletions_on_every_page_fit_into_the_reserve(disk, delete):
     with start(disk) as server, Wire(server.port) as wire:
         store_results(wire)
@@ -237,7 +244,9 @@ def test_maxmemory_holds_on_a_full_disk(disk):
         assert store_results_until_refused(wire) < 1.2 * 2**20
 
 
-@pytest.mark.parametrize(("jobs", "size"), [(18_000, 1100), (72_000, 200)])
+@pytest.mark.parametrize(
+    ("jobs", "size"), long_after(1, [(18_000, 1100), (72_000, 200)])
+)
 def test_half_empty_pages_are_packed_when_space_is_low(disk, jobs, size):
     keys = [f"job:{n}" for n in range(jobs)]
     with start(disk) as server, Wire(server.port) as wire:

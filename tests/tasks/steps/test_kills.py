@@ -14,6 +14,7 @@ from felixresp.client.round_trips import run_trips
 from felixresp.client.waking import send_reports
 from felixresp.tasks import App, connection, current_job
 from felixresp.tasks.execution import Delivery, Run
+from tests.support.sweeps import long_after
 from tests.tasks.steps.conftest import Queues
 
 
@@ -74,7 +75,7 @@ class Night:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["kill", "overtake"])
-@pytest.mark.parametrize("has_failure", [False, True])
+@pytest.mark.parametrize("has_failure", long_after(1, [False, True]))
 def test_a_join_ends_once(app: App, monkeypatch, fault, has_failure):
     night = Night(app, monkeypatch, fault)
     runs, queues = night.runs, night.queues

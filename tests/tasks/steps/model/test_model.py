@@ -13,15 +13,17 @@ from tests.tasks.steps.model.driver import Driver
 from tests.tasks.steps.model.generator import generate
 
 _SEEDS = int(os.environ.get("FELIXRESP_WORKFLOW_SEEDS", rounds(300)))
-_QUICK_SEEDS = 10
+_QUICK_SEEDS, _SLOW_SEEDS = 10, 50
+
+
+def length_of(seed: int):
+    if seed < _QUICK_SEEDS:
+        return ()
+    return pytest.mark.slow if seed < _SLOW_SEEDS else pytest.mark.long
 
 
 @pytest.mark.parametrize(
-    "seed",
-    [
-        seed if seed < _QUICK_SEEDS else pytest.param(seed, marks=pytest.mark.slow)
-        for seed in range(_SEEDS)
-    ],
+    "seed", [pytest.param(seed, marks=length_of(seed)) for seed in range(_SEEDS)]
 )
 def test_a_workflow_takes_the_path_of_the_plain_function(app, seed):
     random = Random(SEED * 1_000_000 + seed)

@@ -12,6 +12,7 @@ from selenium_axe_python import Axe
 
 from felixresp.job_format import HISTORY_NAME, side_key
 from tests.support.server_process import HOST, ServerProcess
+from tests.support.sweeps import long_after
 from tests.tools.jobs.joins import suspended_parent
 from tests.tools.web.chromium import LEAN, PHONE, chromium, show_as
 from tests.tools.web.jobs import bury
@@ -117,7 +118,8 @@ def violations(browser: Chrome) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("path", "status"), [*((path, 200) for path in PATHS), ("list?key=none", 404)]
+    ("path", "status"),
+    long_after(2, [*((path, 200) for path in PATHS), ("list?key=none", 404)]),
 )
 def test_a_page_has_no_violation(
     browser: Chrome, address: str, ids: Mapping[str, str], path: str, status: int
