@@ -13,6 +13,8 @@ from felixresp.config import SETTINGS
 from tests.support import fork_server
 from tests.support.needs import require
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 # What bash sets when somebody presses the tab key behind the last word.
 COMPLETE = """
 COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))

@@ -12,6 +12,8 @@ from felixresp.storage.formats.codec import encode_changes
 from felixresp.system.gil import SLICE
 from tests.commands.driver import Driver
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 PACKAGE = Path(felixresp.__file__).parent
 BULLMQ_AND_RQ = """
 INCR id
@@ -135,7 +137,6 @@ def test_a_job_enters_no_interpreted_function(job, user):
     assert set(names) <= twins
 
 
-@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(
     "line",
     [

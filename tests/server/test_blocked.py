@@ -14,6 +14,8 @@ from tests.server.running import Peer, RunningServer
 from tests.support.memory_store import MemoryStore
 from tests.support.wire import Refused, entry_ids
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def wait_in_group(running: RunningServer, consumer: str, count: int = 10) -> Peer:
     """A consumer that waits for new entries; it stands in line when this returns."""

@@ -21,6 +21,8 @@ from tests.support.server_process import HOST
 from tests.support.waiting import Deadline
 from tests.support.wire import REPLY_TIMEOUT_S, Refused
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 Words = tuple[str | int, ...]
 
 STEPS = 500

@@ -18,6 +18,8 @@ from felixresp.storage.postgresql import commits, large_frames
 from tests.storage.harness import JournalHarness, StoreHarness, small
 from tests.storage.postgresql.harness import PostgresHarness
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 SETTINGS = {"checkpoint_bytes": 2**30}
 MEMBERS = [b"%099d" % number for number in range(300)]
 

@@ -47,9 +47,11 @@ def _has_room_in_memory() -> bool:
 
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
-def pytest_xdist_auto_num_workers() -> int:
-    """Many tests wait more than they compute. Affinity and quotas count."""
-    return min(3 * parallel_jobs(), 16)
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """Slow tests wait more than they compute. For the quick ones, a third worker on a
+    core costs more to start than it saves. Affinity and quotas count."""
+    per_core = 2 if config.getoption("markexpr") == "not slow" else 3
+    return min(per_core * parallel_jobs(), 16)
 
 
 @pytest.hookimpl(wrapper=True)

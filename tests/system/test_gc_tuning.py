@@ -10,6 +10,8 @@ import pytest
 
 from felixresp.system.gc_tuning import GCTuner, collect_if_overdue
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 class Ring:
     """It holds itself, so only a search finds that it is lost."""

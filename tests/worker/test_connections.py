@@ -19,6 +19,8 @@ from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
 from tests.worker.running import left, running
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.fixture(autouse=True)
 def _short_waits(monkeypatch):
@@ -48,7 +50,6 @@ def test_a_worker_outlives_its_server_and_logs_the_outage(tmp_path, caplog):
     assert logged == ["the server is unavailable", "the server is available again"] * 2
 
 
-@pytest.mark.slow(everywhere=True)
 def test_a_job_is_acknowledged_after_a_restart(tmp_path, caplog):
     began, may_end = queue.SimpleQueue(), threading.Event()
     with ServerProcess.start(tmp_path) as old:

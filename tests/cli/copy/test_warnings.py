@@ -24,6 +24,8 @@ from tests.support.replies import as_dict
 from tests.support.server_process import HOST, free_port
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 SOURCES = routes((FELIXRESP, FELIXRESP), (REDIS, FELIXRESP), (NEW, FELIXRESP))
 HOUR_MS = 3_600_000
 

@@ -8,6 +8,8 @@ from felixresp.engine.groups.poll import has_nothing
 
 from .jobs import Jobs, numbers
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def test_the_timer_reads_past_a_long_lane_in_slices() -> None:
     jobs = Jobs()

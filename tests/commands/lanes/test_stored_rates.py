@@ -10,6 +10,8 @@ from tests.storage.harness import JournalHarness, small
 
 from .jobs import Jobs
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 KEYS = "key-field k key-max-in-flight 0"
 both_rates = pytest.mark.parametrize("rate", ["rate", f"{KEYS} key-rate"])
 both_ends = pytest.mark.parametrize("crash", [False, True])

@@ -16,7 +16,7 @@ from tests.tasks.deploy import conftest as deploy
 
 PAGE = Page("guides/deploys.md")
 fleet = deploy.fleet
-pytestmark = pytest.mark.usefixtures("client")
+pytestmark = [pytest.mark.slow(everywhere=True), pytest.mark.usefixtures("client")]
 
 
 @pytest.fixture

@@ -40,6 +40,8 @@ from tests.tools.jobs.joins import suspended_parent
 from tests.tools.web.jobs import bury
 from tests.tools.web.reader import Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 KEY, GROUP = "orders:eu", "billing"
 LOGIN = {"username": "printed", "password": PASSWORD}
 # They name no key, change nothing, and show no key that the user may not read.

@@ -21,6 +21,8 @@ from felixresp.engine.streams.snapshots import GroupSnapshot, PendingRecord
 from tests.scenarios.world import World
 from tests.support.state import describe_group
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 class Stored:
     """What a store would hold of one group after some snapshots."""
@@ -147,7 +149,6 @@ def test_restored_entries_of_one_hand_out_share_it() -> None:
     assert group.tallies == {}
 
 
-@pytest.mark.slow(everywhere=True)
 def test_orders_of_finished_entries_are_rebuilt_and_lose_nothing() -> None:
     world = World(entries=20_000, group_max_attempts=0)
     kept = world.poll(count=5)
@@ -212,7 +213,6 @@ def test_delays_of_entries_that_are_finished_are_dropped() -> None:
     assert world.group.delays == []
 
 
-@pytest.mark.slow(everywhere=True)
 def test_a_large_heap_of_delays_is_pruned_in_steps() -> None:
     world = World(entries=3000, group_max_in_flight=3000)
     for first in range(1, 3001, 100):

@@ -20,6 +20,8 @@ from felixresp.engine.streams.trimming import Trim, trim
 from tests.engine.entry_ids import make_id
 from tests.support.seeds import rounds
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 T = TypeVar("T")
 ENTRIES_MAX = 4  # of a node
 IDS = st.integers(0, 60)

@@ -25,6 +25,8 @@ from tests.storage.local.test_journal import (
     written,
 )
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 NEXT = "put the file back or restore a backup"
 
 

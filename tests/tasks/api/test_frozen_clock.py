@@ -13,6 +13,8 @@ import time_machine
 from felixresp.tasks import App, Retry, current_job, outbox_sql
 from felixresp.tasks.testing import InlineWorker
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 HOUR = timedelta(hours=1)
 FREEZERS = {
     "freezegun": freezegun.freeze_time,

@@ -20,6 +20,8 @@ from tests.docs.support.rules import printed, signed_in
 from tests.shards.nodes import Node
 from tests.support.waiting import WAIT_S
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def approve() -> int:
     return current_job().wait_for("go", int, timeout=3600)

@@ -32,6 +32,8 @@ from felixresp.tasks import (
 )
 from felixresp.tasks.steps import join
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 DAY = timedelta(days=1)
 
 
@@ -305,7 +307,6 @@ def test_a_child_of_an_older_worker_counts_by_its_result(app, shop, worker, queu
     assert job.result(0) == [7]
 
 
-@pytest.mark.slow(everywhere=True)
 def test_a_full_queue_holds_back_the_fan_out(app, shop, worker):
     app.configure_queue("parts", max_backlog=30)
     job = shop.whole.enqueue(110)

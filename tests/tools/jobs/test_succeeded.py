@@ -14,6 +14,8 @@ from tests.support.server_process import HOST, ServerProcess
 from tests.tools.jobs.test_steps import sign_in_as
 from tests.tools.web.reader import Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 NO_HISTORY_RELEASE = "2ef5a0cae425e877a30d33168d6c8f79114b8260"  # 0.6.0
 LIST, TAB = "jobs list mail --state succeeded", "/jobs?key=mail&state=succeeded"
 TURN_ON = 'app.configure_queue("mail", history=100_000)'
@@ -87,7 +89,6 @@ def test_options_that_do_not_apply_are_refused(redis, words):
         redis.execute_command(f"XJOB SCAN mail workers {words}")
 
 
-@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("search_s", [0, 60])
 def test_partitions_are_merged_newest_first(redis, call, reader, monkeypatch, search_s):
     create(redis, *PARTITIONS)
@@ -108,7 +109,6 @@ def test_partitions_are_merged_newest_first(redis, call, reader, monkeypatch, se
     assert ("state", "succeeded") in page.forms["jobs"].fields
 
 
-@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(("user", "stays"), [("viewer", False), ("ops", True)])
 def test_a_job_is_shown_by_either_id(server, redis, call, reader, user, stays):
     entry = succeed(redis, result='"<i>sent' + "x" * 2000, stays=stays)

@@ -8,6 +8,8 @@ from felixresp.commands.groups import xjob, xjob_batch, xjob_scan
 from tests.commands.driver import Driver
 from tests.support.replies import as_dict
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 @pytest.fixture
 def driver():

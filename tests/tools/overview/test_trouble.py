@@ -11,6 +11,8 @@ from tests.commands.groups.test_xoverview import add, group, overview
 from tests.support.replies import as_dict
 from tests.tools.overview.test_states import started
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 HOUR_MS = 60 * MINUTE_MS
 
 
@@ -123,7 +125,6 @@ def test_a_claim_is_known_to_be_renewed(settings, renewal, renewed):
     assert as_dict(driver.show("XEXPLAIN s g 1-0"))["renewed"] == renewed
 
 
-@pytest.mark.slow(everywhere=True)
 def test_patterns_are_counted_and_matched_in_small_steps():
     _, driver = started("max-attempts 0")
     add(driver, 450)
@@ -250,7 +251,6 @@ def test_only_a_task_queue_needs_a_group(tools):
     assert "No consumer group" not in tools.call("queues")
 
 
-@pytest.mark.slow(everywhere=True)
 def test_the_tools_say_that_jobs_run_twice_and_how_to_stop_it(tools):
     tools.ask(
         "XADD 'my mail' 1 f v",

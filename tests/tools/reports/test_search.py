@@ -8,6 +8,8 @@ import pytest
 from felixresp.job_format import job_id_at, result_key
 from felixresp.tools.web.pages import search
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def test_a_job_leads_to_its_page(reader, call, mail):
     for state, id_ in mail.items():

@@ -8,6 +8,8 @@ from redis import Redis
 from tests.tools.web.jobs import bury
 from tests.tools.web.reader import Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def test_a_new_server_says_how_to_begin(reader: Reader) -> None:
     found = reader.get("/")

@@ -17,6 +17,8 @@ from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from tests.commands.driver import Driver
 from tests.support.replies import as_dict
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 ENTRIES = 30
 WORDS = ("", "a", "ab", "b", "\r\n", "$1", "1-0")  # Some are in every raw entry.
 CAUSES = ("attempts", "consumer")
@@ -144,7 +146,6 @@ def test_the_list_has_what_a_plain_list_has(
     assert [row[1] for row in some] == ids[:count]
 
 
-@pytest.mark.slow(everywhere=True)
 @given(lists, filters, steps, st.integers(1, 20))
 def test_a_scan_meets_each_once_newest_death_first(
     dead: Sequence[Dead], chosen: Filters, step: int, count: int
@@ -159,7 +160,6 @@ def test_a_scan_meets_each_once_newest_death_first(
     assert [row["fields"] or [] for row in rows] == [list(d.fields) for d in newest]
 
 
-@pytest.mark.slow(everywhere=True)
 @given(lists, filters, steps)
 def test_reasons_are_counted(dead: Sequence[Dead], chosen: Filters, step: int) -> None:
     times: dict[tuple[str, str], list[int]] = {}
@@ -175,7 +175,6 @@ def test_reasons_are_counted(dead: Sequence[Dead], chosen: Filters, step: int) -
     assert [row[2] for row in rows] == sorted(map(len, times.values()), reverse=True)
 
 
-@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("verb", ["REDRIVE", "DISCARD"])
 @given(lists, filters, steps, st.integers(0, 5))
 def test_all_does_what_its_dry_run_counted(

@@ -11,6 +11,8 @@ from felixresp.storage.postgresql.connection.url import Url
 from tests.storage.postgresql.harness import on_link
 from tests.support.repository import ROOT
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 
 def show(url, setting="search_path"):
     return on_link(url, lambda link: link.fetch(f"show {setting}"))[0][0]

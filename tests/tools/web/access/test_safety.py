@@ -13,6 +13,8 @@ from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.jobs import bury
 from tests.tools.web.reader import Fields, Form, Reader
 
+pytestmark = pytest.mark.slow(everywhere=True)
+
 RAW = b"\xff\xfe/../?&\r\n\0"
 MARKUP = "</td><script>alert(1)</script><img src=x onerror=alert(2)>\u202e"
 PLACES = [
