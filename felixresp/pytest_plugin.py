@@ -102,7 +102,7 @@ def _check_variables(config: pytest.Config) -> None:
 
 def _has_early_server(config: pytest.Config, url: str) -> bool:
     """The scheme and the database may differ."""
-    return urlsplit(_early_urls[config]).netloc in url
+    return urlsplit(_early_urls[config]).netloc in url.replace("localhost", "127.0.0.1")
 
 
 @pytest.fixture(scope="session")
@@ -139,7 +139,7 @@ def felixresp_url(felixresp_server: str, request: pytest.FixtureRequest) -> str:
     if config in _early_urls and not _has_early_server(config, felixresp_server):
         pytest.fail(_TWO_SERVERS, pytrace=False)
     address = urlsplit(felixresp_server)
-    if address.password:
+    if address.password and _is_temporary(felixresp_server):
         with ExitStack() as held, _failing_the_test():
             _control(felixresp_server, held).send(("FLUSHALL",))
         return felixresp_server
@@ -309,6 +309,13 @@ class Clock:
         """
         with _failing_the_test():
             self._control.advance(seconds)
+
+
+def _is_temporary(url: str) -> bool:
+    """Whether it is a ``Server``'s. A password protects any other from FLUSHALL."""
+    from felixresp.testing.server import running  # noqa: PLC0415
+
+    return urlsplit(url)._replace(path="", query="").geturl() in running
 
 
 def _control(url: str, teardown: ExitStack) -> Control:

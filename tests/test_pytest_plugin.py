@@ -305,6 +305,21 @@ def test_a_restart_needs_the_url_of_a_server(environment: dict[str, str]) -> Non
     assert "give the url of a felixresp.testing.Server" in said
 
 
+@pytest.mark.slow
+def test_a_password_keeps_the_fixtures_from_emptying_another_server(
+    environment: dict[str, str], tmp_path: Path
+) -> None:
+    with ServerProcess.start(tmp_path / "data", "--requirepass=secret") as server:
+        url = server.url.replace("//", "//:secret@")
+        with redis.Redis.from_url(url) as client:
+            client.set("order", 1)
+
+            said = run_tests(OVERRIDDEN.replace("server.url", repr(url)), environment)
+
+            assert "cannot be emptied" in said, said
+            assert client.exists("order")
+
+
 @pytest.fixture
 def early(environment: dict[str, str], tmp_path: Path) -> dict[str, str]:
     """That of a project with felixresp_env, whose REDIS_URL names a real server."""

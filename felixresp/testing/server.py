@@ -103,6 +103,7 @@ class Server:
         and users, and its clock stays as far ahead as it was. As in any crash, running
         jobs are redelivered, unless their group has ``durable-claims``.
 
+        With ``--aclfile`` it reads its users from that file again.
         Afterwards ``advance`` and ``reset`` sign in anew, as the default user with
         ``requirepass``. So they fail if an ACL rule has locked that user.
 

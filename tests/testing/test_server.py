@@ -126,6 +126,7 @@ def test_the_url_reaches_a_server_with_any_flags(flags, tmp_path, monkeypatch):
     flags = [flag.format(folder=tmp_path) for flag in flags]
     with Server("--group-mode=redis", *flags) as server, connect(server.url) as r:
         r.set("order", 1)
+        monkeypatch.chdir("/")
         server.restart()
         assert r.get("order") == "1"
         server.reset()

@@ -36,6 +36,7 @@ class TemporaryServer:
     def __init__(self, *flags: str) -> None:
         self._flags = flags
         self._parent_pid = os.getpid()
+        self._cwd = os.getcwd()  # For the flags' relative paths, also at a restart.
         self._directory = mkdtemp(prefix="felixresp-")
         self._process: subprocess.Popen[str] | None = None
         try:
@@ -80,6 +81,7 @@ class TemporaryServer:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
+            cwd=self._cwd if os.path.isdir(self._cwd) else None,
             env=plain_environment(),
             start_new_session=True,  # The parent may need the server after Ctrl-C.
             text=True,
