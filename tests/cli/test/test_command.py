@@ -65,6 +65,7 @@ def started(
 ) -> Iterator[tuple[subprocess.Popen[bytes], int]]:
     """Yields the process, which leads a session, and the keyboard of its terminal."""
     keyboard, device = pty.openpty()
+    wrapper = "env", "--default-signal=HUP", *wrapper  # pytest may run under nohup.
     with subprocess.Popen(
         [*(WITH_TERMINAL if terminal else ()), *wrapper, *FELIXRESP, "test", *command],
         env=variables() | {"TMPDIR": str(folder)},
