@@ -50,6 +50,20 @@ class Fault(NamedTuple):
     claims_stand: bool
 
 
+def retry_the_pools_check(pool: Any) -> None:
+    """redis-py's pool checks a connection before a command, outside the retries. It
+    gives up if the server closes two in a row, although nothing has been sent."""
+    check = getattr(pool, "ensure_connection", None)  # Older releases never call it.
+
+    def ensure_connection(connection: Any) -> None:
+        try:
+            check(connection)
+        except redis.ConnectionError:
+            connection.disconnect()  # The command connects again, with its retries.
+
+    pool.ensure_connection = ensure_connection
+
+
 class Client:
     """One connection, and how often it was made."""
 
@@ -63,6 +77,7 @@ class Client:
             socket_timeout=REPLY_TIMEOUT_S,  # The default of 5 s measures the machine.
             redis_connect_func=self._connected,
         )
+        retry_the_pools_check(self.redis.connection_pool)
 
     def _connected(self, connection: Any) -> None:
         connection.on_connect()

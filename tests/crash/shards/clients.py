@@ -12,7 +12,7 @@ from redis.cluster import ClusterNode, RedisCluster
 from redis.exceptions import ClusterError, RedisClusterException
 from redis.retry import Retry
 
-from tests.crash.load import PROGRESS_TIMEOUT_S, Client
+from tests.crash.load import PROGRESS_TIMEOUT_S, Client, retry_the_pools_check
 from tests.support.server_process import HOST
 from tests.support.wire import REPLY_TIMEOUT_S
 
@@ -46,6 +46,7 @@ class PlainClient(Client):
             socket_timeout=REPLY_TIMEOUT_S,
             redis_connect_func=self._connected,
         )
+        retry_the_pools_check(pool)
         self.redis = redis.Redis.from_pool(pool)
 
     def call(self, *words: bytes | str | int) -> Any:
