@@ -43,8 +43,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         signal.signal(signal.SIGINT, signal.default_int_handler)  # For its cleanup.
         return demo.run()
     from felixresp import app  # noqa: PLC0415  # --help and --version need no server.
+    from felixresp.config import Settings  # noqa: PLC0415
 
-    run: Callable[..., None] = app.run
+    run: Callable[[Settings, Callable[[str], object]], None] = app.run
     if settings.shards:
         from felixresp.shards.supervisor import run  # noqa: PLC0415
     try:

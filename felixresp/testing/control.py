@@ -12,8 +12,8 @@ from contextlib import contextmanager, suppress
 from datetime import timedelta
 from threading import RLock
 from typing import Any
-from urllib.parse import quote
 
+from felixresp.cli.temporary_server import url_of
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.url import BadUrl, ServerUrl
 from felixresp.tools.queries.connection import Client, Request, checked
@@ -63,13 +63,12 @@ class Control:
         # In a transaction, because a worker that still runs creates its stream again.
         self.send(("MULTI",), ("FLUSHALL",), ("DEBUG", "ADVANCE", "RESET"), ("EXEC",))
 
-    def reconnect(self, password: bytes) -> None:
+    def reconnect(self, password: str) -> None:
         """Connect to the restarted server, where the test may have set a password."""
         address = self._client.name.partition("://")[2]
-        credentials = f"default:{quote(password, safe='')}@" if password else ""
         with self._lock, _as_server_error():
             self._client.close()
-            self._client = Client(f"redis://{credentials}{address}")
+            self._client = Client(url_of(address, password))
 
     def close(self) -> None:
         self._client.close()

@@ -126,7 +126,7 @@ class Server:
             except DidNotStart as error:
                 raise ServerError(str(error)) from None
             with suppress(ServerError):  # If it is locked out, its next use says so.
-                control.reconnect(os.fsencode(state.settings["requirepass"]))
+                control.reconnect(state.settings["requirepass"])
 
     def close(self) -> None:
         """Stop the server, and delete its data."""

@@ -1,10 +1,10 @@
-"""A throwaway server for the demos and for users' tests.
+"""A temporary server for the demos and for users' tests.
 
 The server is a child process that runs ``__main__.py``. It exits and deletes its data
 when the parent exits, even if the parent is killed.
 """
 
-from felixresp.cli.temporary_server.messages import State
+from felixresp.cli.temporary_server.messages import State, url_of
 from felixresp.cli.temporary_server.process import (
     TEST_FLAGS,
     DidNotStart,
@@ -20,4 +20,5 @@ __all__ = [
     "TemporaryServer",
     "plain_environment",
     "temporary_server",
+    "url_of",
 ]

@@ -13,12 +13,11 @@ from contextlib import suppress
 from functools import partial
 from threading import Thread
 from typing import NoReturn
-from urllib.parse import quote
 
 from felixresp import app
 from felixresp.cli.command_line import CommandLine
 from felixresp.cli.flags import read
-from felixresp.cli.temporary_server.messages import READY, State, decode_start
+from felixresp.cli.temporary_server.messages import READY, State, decode_start, url_of
 from felixresp.clock import SystemClock
 from felixresp.config import SETTINGS, Settings
 from felixresp.server.net.hosts import own_address
@@ -94,9 +93,7 @@ def _url(settings: Settings, ready_line: str) -> str:
     assert port is not None
     host = own_address(settings.bind)
     host = f"[{host}]" if ":" in host else host
-    password = quote(os.fsencode(settings.requirepass), safe="")
-    credentials = f"default:{password}@" if password else ""
-    return f"redis://{credentials}{host}:{port[1]}"
+    return url_of(f"{host}:{port[1]}", settings.requirepass)
 
 
 def _stop_with_parent() -> None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
+from urllib.parse import quote
 
 READY = "temporary server ready at "  # The server's URL follows.
 
@@ -15,6 +17,12 @@ class State(NamedTuple):
     settings: Mapping[str, str] = {}  # As CONFIG GET has them.
     users: Sequence[str] = ()  # The lines of ACL LIST.
     clock_ahead_ms: int = 0
+
+
+def url_of(address: str, password: str) -> str:
+    """The URL of the default user at ``HOST:PORT``. The password may be empty."""
+    escaped = quote(os.fsencode(password), safe="")
+    return f"redis://default:{escaped}@{address}" if password else f"redis://{address}"
 
 
 def encode_start(flags: Sequence[str], state: State) -> str:

@@ -48,7 +48,7 @@ def run(argv: Sequence[str]) -> int:
         parser().print_help()
         return 0
     if not command:
-        if _names_a_settings_file():
+        if os.path.isfile("test"):  # A settings file, as in: felixresp FILE --FLAG.
             return main([os.path.join(os.curdir, "test"), *argv])
         where = "after the server's flags and --" if flags else "to run"
         parser().error(f"name the command {where}")
@@ -69,11 +69,6 @@ def split_arguments(argv: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
         return (), argv
     end = argv.index("--") if "--" in argv else len(argv)
     return argv[:end], argv[end + 1 :]
-
-
-def _names_a_settings_file() -> bool:
-    """In 0.8.0 ``felixresp test`` started a server with the settings file ``test``."""
-    return os.path.isfile("test")
 
 
 def _run_beside_server(flags: Sequence[str], command: Sequence[str]) -> int:
