@@ -67,6 +67,24 @@ groups:
           description: >-
             felixresp queues lists them.
             behind: start more workers. cap: the group has reached max-in-flight.
+      - alert: QueueLate
+        # Only groups that have late-ms get this state.
+        expr: felixresp_streams{state="late"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queues on {{ $labels.instance }} whose jobs wait for longer than late-ms: {{ $value }}"
+          description: "felixresp queues lists them, with the time that each backlog takes. felixresp explain says what helps."
+      - alert: JobsWaitLong
+        # Retries, redrives, sleeping workflows, scheduled jobs and paused groups do not count.
+        expr: felixresp_first_wait_seconds > 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job on {{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its first delivery"
+          description: >-
+            felixresp queues names the queue. Start more workers, or raise the limit that holds the jobs back.
+            If jobs may wait this long, raise this alert's threshold, and set late-ms on the queues where they may not.
       - alert: PausedAndForgotten
         # A stream has the state of its worst group, which can hide a paused one.
         expr: >-

@@ -19,6 +19,8 @@ tests:
       - {series: 'felixresp_streams{instance="a", state="failing"}', values: "0 0 1x120"}
       - {series: 'felixresp_group_failing_since_timestamp_seconds{instance="b"}', values: "0 0 1800000000x120"}
       - {series: 'felixresp_streams{instance="a", state="behind"}', values: "0 0 1x120"}
+      - {series: 'felixresp_streams{instance="a", state="late"}', values: "0 0 1x120"}
+      - {series: 'felixresp_first_wait_seconds{instance="a"}', values: "0+60x120"}
       - {series: 'felixresp_streams{instance="a", state="paused"}', values: "0 0 1x120"}
       - {series: 'felixresp_dead_entries_total{instance="a", cause="attempts"}', values: "0+5x120"}
       - {series: 'felixresp_lapsed_claims_while_connected_total{instance="a"}', values: "0+1x120"}
@@ -46,6 +48,8 @@ tests:
           - {labels: '{alertname="JobOverdue"}', value: 1}
           - {labels: '{alertname="JobsKeepFailing"}', value: 2}
           - {labels: '{alertname="WorkPilesUp"}', value: 1}
+          - {labels: '{alertname="QueueLate"}', value: 1}
+          - {labels: '{alertname="JobsWaitLong"}', value: 1}
           - {labels: '{alertname="PausedAndForgotten"}', value: 1}
           - {labels: '{alertname="JobsDie"}', value: 1}
           - {labels: '{alertname="JobsRunTwice"}', value: 1}
@@ -75,6 +79,22 @@ tests:
         eval_time: 61m
         exp_samples:
           - {labels: '{alertname="PausedAndForgotten", instance="a"}', value: 1}
+
+  - name: a first wait fires after an hour, unless it ends soon, and an old job alone never does
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_first_wait_seconds{instance="backlog"}', values: "0+60x120"}
+      - {series: 'felixresp_first_wait_seconds{instance="resumed"}', values: "0x60 18000x5 0x60"}
+      - {series: 'felixresp_first_wait_seconds{instance="long retry"}', values: "0x120"}
+      - {series: 'felixresp_oldest_entry_age_seconds{instance="long retry"}', values: "86400+60x120"}
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 60m
+        exp_samples: []
+      - expr: count by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[2h]))
+        eval_time: 120m
+        exp_samples:
+          - {labels: '{alertname="JobsWaitLong", instance="backlog"}', value: 1}
 
   - name: a queue beyond its limit of dead letters fires
     interval: 1m

@@ -29,6 +29,7 @@ MIN_ID: Final = 0
 MAX_ID: Final = 2**128 - 1
 SEQ_MAX: Final = 2**64 - 1
 MS_MAX: Final = 2**64 - 1
+EARLIEST_TIME_MS: Final = 1_262_304_000_000  # 2010: an ID up to this is no timestamp.
 _TEXT_BYTES_MAX: Final = 127
 _SHORT_BYTES: Final = 21
 _DIGITS: Final = [b"%d" % seq for seq in range(1024)]

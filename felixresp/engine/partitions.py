@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+LONG_WAIT_MS = 600_000  # From this first wait on, no queue is called healthy.
 _RETRYING_MIN = 10
 _DELIVERING = "overfull", "dying", "failing", "runs", "idle"
 
@@ -12,7 +13,8 @@ def queue_state(
     """Return a queue's state, from the worst state of its streams and their sums.
 
     It is "failing", rather than active or with new dead letters, if many of its jobs
-    are retrying. A busy queue always has a few.
+    are retrying. A busy queue always has a few. ``retrying`` leaves out the groups
+    with a failing-ms of 0.
     """
     if worst not in ("dying", "runs"):
         return worst
@@ -21,6 +23,11 @@ def queue_state(
     if worst == "dying" and retrying <= dead_letters:
         return worst
     return "failing"
+
+
+def long_delay(first_wait: float, overdue_run: float) -> float:
+    """Return for how long a job has waited or run, if that is too long; else 0."""
+    return max(first_wait if first_wait >= LONG_WAIT_MS else 0, overdue_run)
 
 
 def holds_up(state: str) -> bool:

@@ -12,6 +12,7 @@ LABELS: Mapping[str, str] = {
     "unread": "No workers",
     "nogroup": "No group",
     "overdue": "Job overdue",
+    "late": "Late",
     "behind": "Falling behind",
     "cap": "At limit",
     "overfull": "DLQ over limit",

@@ -16,9 +16,11 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, RED, Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.diagnosis.notes import ONE_BY_ONE
+from felixresp.diagnosis.remedies import release_suspects
 from felixresp.text.formatting import number
 from felixresp.tools.display import task_stats as wording
-from felixresp.tools.display.hints import hint
+from felixresp.tools.display.hints import hint, redis_hint
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.reports.task_stats import (
     NO_TASKS,
@@ -157,7 +159,11 @@ def _outage(terminal: Terminal, row: TaskRow, now: int) -> Iterator[str]:
     yield from terminal.paragraph(wording.outage_size(row, now))
     yield from terminal.paragraph(wording.task_reason(row))
     if row.queue and row.group and not row.is_cut:
-        if row.failed > row.dead:
+        if row.suspects_in:  # They are not in a backoff that a retry could end.
+            text, command = release_suspects(row.suspects_in, row.group)
+            yield f"  Its jobs {ONE_BY_ONE}."
+            yield f"  {text}: {redis_hint(*command)}"
+        elif row.failed > row.dead:
             yield f"  Retry now: {_for_task('jobs run', row)}"
         if row.dead:
             yield f"  Retry dead letters: {_for_task('dead redrive', row)}"

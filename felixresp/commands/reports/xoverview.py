@@ -44,13 +44,22 @@ from felixresp.commands.row import Row
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
+from felixresp.engine.groups.stats.blocked_keys import keys_blocked_by, sample_cost
+from felixresp.engine.groups.stats.first_wait import backlog_ms
 from felixresp.engine.groups.stats.holds import hold_of
 from felixresp.engine.groups.stats.job_history import is_history
 from felixresp.engine.groups.stats.joint_deaths import advised_backoff
-from felixresp.engine.groups.stats.overview import STATES, GroupStatus, State
+from felixresp.engine.groups.stats.overview import (
+    STATES,
+    GroupStatus,
+    State,
+    other_limits,
+)
+from felixresp.engine.groups.stats.suspects import some_suspects
 from felixresp.engine.groups.stats.task_queues import holds_tasks
 from felixresp.engine.groups.stats.trouble import LOOKS_MAX
 from felixresp.engine.ids import format_id
+from felixresp.engine.partitions import long_delay
 from felixresp.engine.rates import DIGITS, MINUTES
 from felixresp.engine.streams.stream import Stream
 from felixresp.job_format import queue_of
@@ -75,6 +84,7 @@ _LATER_STATES = (
     State.OVERDUE,
     State.FAILING,
     State.OVERFULL,
+    State.LATE,
 )
 
 _Pair = tuple[bytes, Reply]
@@ -93,6 +103,8 @@ class Options:
     lists: bool = False
     by_queue: bool = False
     full: bool = False
+    slow: bool = False
+    no_expiring: bool = False
     figures: bool = False
     rows_of: list[bytes] | None = None
 
@@ -105,6 +117,10 @@ class Options:
             self.by_queue = True
         elif option == b"FULL":
             self.full = True
+        elif option == b"SLOW":
+            self.slow = True
+        elif option == b"NOEXPIRING":
+            self.no_expiring = True
         elif option == FIGURES:
             self.figures = True
         elif option == ROWS_OF:
@@ -138,7 +154,7 @@ class Options:
 
     def rank(self, queues: Queues) -> Generator[int, None, Ranking]:
         page = range(self.skip, self.skip + self.count)
-        return queues.rank(self.state, self.sort, page, self.worst)
+        return queues.rank(self.state, self.sort, page, self.worst, slow=self.slow)
 
 
 def queue_counts(options: Options, ranking: Ranking) -> dict[bytes, Reply]:
@@ -204,6 +220,7 @@ class _Overview:
         self._lists = TopK[ListRow](options.skip + options.count)
         self._worst_lists = TopK[ListRow](options.worst)
         self._list_count, self._unconsumed, self._list_sums = 0, 0, ListRow()
+        self._expiring = 0
 
     def run(self) -> Steps:
         if self._options.lists:
@@ -213,7 +230,10 @@ class _Overview:
             for stream in self._visible_streams(keys):
                 row = StreamRow(stream, self._now_ms)
                 yield from self._fill(row)
-                self._count(row)
+                if self._options.no_expiring and row.is_expiring:
+                    self._expiring += 1
+                else:
+                    self._count(row)
             yield from self._page.compact()
             yield from self._worst.compact()
         return (yield from self._reply())
@@ -235,6 +255,10 @@ class _Overview:
         if options.worst:
             reply[b"worst"] = yield from self.rows_of(worst)
         reply[b"scheduled"] = self._sums.scheduled
+        reply[b"first-wait"] = self._sums.first_wait_ms
+        reply[b"overdue-run"] = self._sums.overdue_run_ms
+        if options.no_expiring:
+            reply[b"expiring"] = self._expiring
         if options.lists:
             reply[b"lists"] = yield from self._show_lists()
         if options.full:
@@ -343,10 +367,11 @@ class _Overview:
                     if status.dead_letters:
                         yield status.find_joint_death() // _LOOKS
             looks = len(group.consumers) + min(len(group.tallies), LOOKS_MAX)
-            yield 1 + looks // _LOOKS
+            yield 1 + (looks + sample_cost(group)) // _LOOKS
         if not stream.groups:
             loads = self._loads
-            row.add_unread(self._ahead_ms, holds_tasks=self._holds_tasks(stream))
+            is_queue = self._holds_tasks(stream)
+            row.add_unread(self._now_ms, self._ahead_ms, holds_tasks=is_queue)
             yield _KEYS * (self._loads - loads)
         yield 1
 
@@ -369,7 +394,8 @@ class _Overview:
         figures = Figures(
             row.state, row.needs_attention, row.backlog, row.held_up, row.in_progress,
             row.retrying, row.dead_letters, row.added_rate, row.finished_rate,
-            self._age_ms(row.oldest_ms),
+            self._age_ms(row.oldest_ms), row.routine_retries,
+            long_delay(row.first_wait_ms, row.overdue_run_ms),
         )  # fmt: skip
         if options.figures:
             if len(self._figures) == STREAMS_MAX:
@@ -436,6 +462,8 @@ class _Overview:
             yield b"queue", self._options.name_of(stream.key)
         if self._options.by_queue or self._options.sort == b"retrying":
             yield b"retrying", row.retrying
+        yield b"first-wait", row.first_wait_ms
+        yield b"overdue-run", row.overdue_run_ms
 
     def _show_group(self, status: GroupStatus) -> Iterator[_Pair]:
         group, ctx = status.group, self._ctx
@@ -479,11 +507,31 @@ class _Overview:
         death = status.joint_death
         yield b"died-together", death.jobs
         yield b"advised-backoff", advised_backoff(group, death)
+        yield from self._show_delays(status)
+
+    def _show_delays(self, status: GroupStatus) -> Iterator[_Pair]:
+        """Yield how long a group's jobs wait and run, and the likely causes."""
+        group, now_ms = status.group, self._now_ms
+        since_ms = now_ms - status.first_wait_ms
+        yield b"first-wait", status.first_wait_ms
+        yield b"overdue-run", status.overdue_run_ms
+        yield (
+            b"backlog-time",
+            status.first_wait_ms
+            and backlog_ms(group, status.waiting, since_ms, now_ms),
+        )
+        yield b"late-ms", group.settings.group_late_ms
+        yield b"failing-ms", group.settings.group_failing_ms
+        yield b"also-blocked-by", other_limits(group)
+        yield b"keys-blocked-by", keys_blocked_by(group)
+        yield b"lapsed", group.activity.lapsed
+        yield b"has-suspects", int(bool(some_suspects(group)))
 
 
 ROWS: tuple[Row, ...] = (
     Row("XOVERVIEW [DATABASES] [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
-        " [COUNT count] [WORST count] [HOUR] [LISTS] [BYQUEUE] [FULL]",
+        " [COUNT count] [WORST count] [HOUR] [LISTS] [BYQUEUE] [FULL] [SLOW]"
+        " [NOEXPIRING]",
         xoverview, -1, "readonly @stream @consume", None,
         "stream", "0.2.0",
         "O(N) where N is the number of streams and groups, and with LISTS of lists",

@@ -112,7 +112,7 @@ class _Report:
         if not stream.groups:
             if stream.expire_ms is not None or is_history(stream):
                 return None
-            row.add_unread(ahead_ms, holds_tasks=False)
+            row.add_unread(ctx.now_ms, ahead_ms, holds_tasks=False)
         for group in list(stream.groups.values()):
             if may_see(ctx, _COMMAND, stream.key, group.name):
                 row.add(GroupStatus(group, ctx.now_ms, ahead_ms))

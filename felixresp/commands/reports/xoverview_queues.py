@@ -34,16 +34,22 @@ class Figures(NamedTuple):
     added_rate: float
     finished_rate: float
     oldest: float  # An age.
+    # A shard of 0.8.0 or earlier does not send these.
+    routine_retries: float = 0  # Of those retrying: the ones that need no attention.
+    long_delay: float = 0
 
     def plus(self, other: Figures) -> Figures:
-        sums = (a + b for a, b in zip(self[1:-1], other[1:-1], strict=True))
-        oldest = max(self.oldest, other.oldest)
-        return Figures._make((min(self.state, other.state), *sums, oldest))
+        sums = (a + b for a, b in zip(self[1:], other[1:], strict=True))
+        return Figures._make((min(self.state, other.state), *sums))._replace(
+            oldest=max(self.oldest, other.oldest),
+            long_delay=max(self.long_delay, other.long_delay),
+        )
 
     def of_queue(self) -> Figures:
         """Return these sums of a queue's streams with the state of the queue."""
         worst = STATES[self.state].decode()
-        state = queue_state(worst, self.retrying, self.dead_letters, self.finished_rate)
+        retrying = self.retrying - self.routine_retries
+        state = queue_state(worst, retrying, self.dead_letters, self.finished_rate)
         if state == worst:
             return self
         return self._replace(state=_RANKS[state.encode()], needs_attention=True)
@@ -78,7 +84,7 @@ def as_line(key: bytes, figures: Figures) -> bytes:
 
 def from_line(line: bytes) -> tuple[bytes, Figures]:
     key, state, *numbers = line.split(b" ")[: 1 + len(Figures._fields)]
-    figures = Figures._make((_RANKS.get(state, State.RUNS), *map(float, numbers)))
+    figures = Figures(_RANKS.get(state, State.RUNS), *map(float, numbers))
     return bytes.fromhex(key.decode()), figures
 
 
@@ -106,9 +112,10 @@ class Queues:
         self._keys.setdefault(name, []).append(key)
 
     def rank(
-        self, state: bytes, sort: bytes, page: range, worst_count: int
+        self, state: bytes, sort: bytes, page: range, worst_count: int, *, slow: bool
     ) -> Generator[int, None, Ranking]:
-        """Yields the cost of each step."""
+        """Yields the cost of each step. With ``slow``, the worst include the queues
+        in which a job has waited or run for too long."""
         listed, worst = TopK[None](page.stop), TopK[None](worst_count)
         states = Counter[bytes]()
         for name, summed in self._figures.items():
@@ -118,9 +125,11 @@ class Queues:
                 states[each] += 1
             if not state or state in filters:
                 listed.add(ORDERS[sort](row), name, None)
-            if row.needs_attention or row.dead_letters:
+            delay = row.long_delay if slow and not row.needs_attention else 0
+            if row.needs_attention or row.dead_letters or delay:
                 harmed = harm(row.dead_letters, row.retrying, row.held_up)
-                worst.add((not row.needs_attention, -harmed, row.state), name, None)
+                order = not row.needs_attention, -delay, -harmed, row.state
+                worst.add(order, name, None)
             yield 1
             yield from listed.compact()
             yield from worst.compact()

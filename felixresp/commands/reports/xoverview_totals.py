@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from felixresp.engine.groups.stats.first_wait import first_timed
 from felixresp.engine.groups.stats.holds import Hold
 from felixresp.engine.groups.stats.overview import GroupStatus, State
 from felixresp.engine.partitions import holds_up
@@ -24,6 +25,7 @@ class StreamRow:
         "dead_letters",
         "finished_hour",
         "finished_rate",
+        "first_wait_ms",
         "group_count",
         "groups",
         "held_up",
@@ -31,7 +33,9 @@ class StreamRow:
         "in_progress",
         "needs_attention",
         "oldest_ms",
+        "overdue_run_ms",
         "retrying",
+        "routine_retries",
         "state",
         "stream",
         "waiting",
@@ -44,7 +48,8 @@ class StreamRow:
         self.added_rate = rates.per_second(stream.number, added, now_ms)
         self.state, self.needs_attention = State.IDLE, False
         self.waiting = self.in_progress = self.dead_letters = self.group_count = 0
-        self.retrying = self.held_up = 0
+        self.retrying = self.held_up = self.first_wait_ms = self.overdue_run_ms = 0
+        self.routine_retries = 0  # Of ``retrying``: in groups with a failing-ms of 0.
         self.oldest_ms, self.finished_rate = 0, 0.0
         self.groups: list[GroupStatus] = []
         self.holds: list[Hold | None] = []
@@ -55,6 +60,12 @@ class StreamRow:
         """``waiting`` for totals and sorting: events without a group are no work."""
         return self.waiting if self.group_count or self.needs_attention else 0
 
+    @property
+    def is_expiring(self) -> bool:
+        """Whether it has an expiry and is no queue, such as a result of RQ."""
+        stream = self.stream
+        return not (stream.expire_ms is None or stream.groups or self.needs_attention)
+
     def add(self, group: GroupStatus) -> None:
         self.state = min(self.state, group.state)
         self.needs_attention |= group.needs_attention
@@ -63,6 +74,10 @@ class StreamRow:
             self.held_up = max(self.held_up, group.waiting)
         self.in_progress += group.in_progress
         self.retrying += group.delayed
+        if not group.group.settings.group_failing_ms:
+            self.routine_retries += group.delayed
+        self.first_wait_ms = max(self.first_wait_ms, group.first_wait_ms)
+        self.overdue_run_ms = max(self.overdue_run_ms, group.overdue_run_ms)
         self.dead_letters += group.dead_letters
         if group.oldest_ms:
             self.oldest_ms = min(self.oldest_ms or group.oldest_ms, group.oldest_ms)
@@ -70,7 +85,7 @@ class StreamRow:
             self.finished_rate = group.finished_rate
         self.group_count += 1
 
-    def add_unread(self, ahead_ms: int, *, holds_tasks: bool) -> None:
+    def add_unread(self, now_ms: int, ahead_ms: int, *, holds_tasks: bool) -> None:
         """Describe a stream without groups: all its entries wait, unless it is a log of
         events, as BullMQ keeps beside each queue."""
         if holds_tasks or not self.stream.key.endswith(b":events"):
@@ -80,6 +95,8 @@ class StreamRow:
             self.held_up = self.waiting
             first = next_known(self.stream, 0) or self.stream.nodes[0].first
             self.oldest_ms = max((first >> 64) - ahead_ms, 1)
+            if timed := first_timed(self.stream):
+                self.first_wait_ms = max(now_ms + ahead_ms - (timed >> 64), 0)
 
     def add_hour(self, finished: Sequence[int]) -> None:
         """Use the per-minute counts of the group that finished the fewest entries."""
@@ -107,7 +124,7 @@ class Sums:
         self.streams = self.retrying = 0
         self.waiting = self.in_progress = self.dead_letters = self.oldest_ms = 0
         self.added_rate = self.finished_rate = 0.0
-        self.scheduled = 0
+        self.scheduled = self.first_wait_ms = self.overdue_run_ms = 0
 
     def add(self, row: StreamRow) -> None:
         self.streams += 1
@@ -115,6 +132,8 @@ class Sums:
         self.waiting += row.backlog
         self.in_progress += row.in_progress
         self.dead_letters += row.dead_letters
+        self.first_wait_ms = max(self.first_wait_ms, row.first_wait_ms)
+        self.overdue_run_ms = max(self.overdue_run_ms, row.overdue_run_ms)
         if row.stream.schedule is not None:
             self.scheduled += row.stream.schedule.length
         self.added_rate += row.added_rate

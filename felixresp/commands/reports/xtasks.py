@@ -15,6 +15,7 @@ from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.reports.streams import exists, may_see, report
 from felixresp.commands.row import Row
+from felixresp.engine.groups.stats.suspects import has_suspect
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.task_stats import (
     BUCKETS,
@@ -95,7 +96,7 @@ def _run(ctx: Context, queue: bytes | None, wanted: set[bytes], only: bytes) -> 
         total = tasks[0] if len(tasks) == 1 else (yield from _added(tasks))
         if kept := [hour for hour in total.hours if hour.number >= first]:
             pairs = _show(ctx, names, total, kept, by_minute=bool(wanted))
-            rows.append(encode(Map(tuple(pairs)), ctx.client.resp))
+            rows.append(encode(Map((*pairs, *_of_groups(tasks))), ctx.client.resp))
         yield _HOUR_WORK * (1 + len(kept))
     return report(ctx, since, (b"rows", Entries(len(rows), rows)))
 
@@ -152,6 +153,19 @@ def _show(
         for pattern, count in (hour.reasons or {}).items()
     ]
     yield b"reasons", reasons
+
+
+def _of_groups(tasks: Sequence[Task]) -> Iterator[tuple[bytes, Reply]]:
+    """Yield what a task's groups tell about its failures, over all partitions."""
+    groups = {task.group: task for task in tasks if task.group is not None}
+    limits = [group.settings.group_failing_ms for group in groups]
+    yield b"failing-ms", max(limits, default=None)
+    with_suspects = (
+        group.stream.key
+        for group, task in groups.items()
+        if task.failed_ms and has_suspect(group, task.name)
+    )
+    yield b"suspects-in", next(with_suspects, None)
 
 
 def _by_minute(hours: dict[int, Hour], part: int) -> bytes:

@@ -77,6 +77,7 @@ def expire(group: Group, now_ms: int) -> None:
         raise
     connected = sum(len(due[h]) for h in expired if h.member and h.member.connections)
     group.ledger.counts["claims_lapsed"] += len(lapsing) + len(leaving)
+    group.activity.lapsed += len(lapsing) + len(leaving)
     if (limits := group.limits) is not None:
         # A reply may be several hand-outs. It counts once, with its last entries.
         failed = {h for h in expired if h in timed_out or not has_grace}

@@ -36,7 +36,7 @@ from felixresp.router.fanout.asking import (
 )
 from felixresp.router.operation import FAILS_FAST, Call, Caller, Operation
 
-_HIGHEST = (b"now", b"oldest")
+_HIGHEST = (b"now", b"oldest", b"first-wait", b"overdue-run")
 _RANKS = {name: rank for rank, name in STATES.items()}
 _ROWS_PER_TURN = 100
 _UNCONSUMED = b"unconsumed-since"

@@ -22,6 +22,7 @@ class Activity:
         "duplicates",
         "expired",
         "finished",
+        "lapsed",
         "lapsed_connected",
         "last_poll_ms",
         "last_recovery_ms",
@@ -39,6 +40,7 @@ class Activity:
         self.skipped = 0  # Entries deleted from the stream before they were finished.
         self.expired = 0  # Entries finished because of max-age-ms.
         self.polls_capped = 0  # Polls refused at max-in-flight.
+        self.lapsed = 0  # Claims that expired.
         self.lapsed_connected = 0  # Claims that expired with their worker connected.
         self.duplicates: Duplicates | None = None  # None until a claim has expired.
         self.refetched_id = 0  # May be stale: see refetches.py.

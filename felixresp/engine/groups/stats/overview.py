@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.dlq.limit import blocks_at_limit, is_overfull
 from felixresp.engine.groups.lanes.reports import first_passed_over
+from felixresp.engine.groups.stats.first_wait import first_waiting, may_hold_keys
 from felixresp.engine.groups.stats.joint_deaths import (
     NO_JOINT_DEATH,
     latest_joint_death,
@@ -39,14 +40,15 @@ class State(IntEnum):
     UNREAD = 3  # Entries wait, or rows of an outbox may, and no worker polls.
     NOGROUP = 4  # A stream's state: it holds jobs of tasks, and has no group.
     OVERDUE = 5  # A job has run for overdue-ms, and others wait.
-    BEHIND = 6  # Entries are added faster than they are finished.
-    CAP = 7  # At max-in-flight, with entries waiting.
-    OVERFULL = 8  # The group goes on beyond max-dead-letters.
-    DYING = 9  # Entries were dead-lettered within the last hour.
-    FAILING = 10  # An entry keeps failing and is still retried, or jobs run twice.
-    PAUSED = 11
-    RUNS = 12
-    IDLE = 13
+    LATE = 6  # A job has waited for its first delivery for longer than late-ms.
+    BEHIND = 7  # Entries are added faster than they are finished.
+    CAP = 8  # At max-in-flight, with entries waiting.
+    OVERFULL = 9  # The group goes on beyond max-dead-letters.
+    DYING = 10  # Entries were dead-lettered within the last hour.
+    FAILING = 11  # An entry keeps failing and is still retried, or jobs run twice.
+    PAUSED = 12
+    RUNS = 13
+    IDLE = 14
 
 
 STATES: Final = {state: state.name.lower().encode() for state in State}
@@ -61,6 +63,7 @@ class EvictedCounts:
         "consumers",
         "dlq_rate",
         "first_letter",
+        "holds_keys",
         "joint_death",
         "letters",
         "oldest",
@@ -78,6 +81,7 @@ class EvictedCounts:
         self.joint_death = latest_joint_death(group)
         self.dlq_rate = group.dead_letters.rate
         self.consumers = len(group.consumers)
+        self.holds_keys = may_hold_keys(group)
         self.taken = _not_handed_out(group) - _unread(group)
 
 
@@ -94,6 +98,7 @@ class GroupStatus:
         "failing_id",
         "failing_ms",
         "finished_rate",
+        "first_wait_ms",
         "group",
         "in_progress",
         "joint_death",
@@ -101,6 +106,7 @@ class GroupStatus:
         "longest_ms",
         "new_ms",
         "oldest_ms",
+        "overdue_run_ms",
         "owed",
         "ran_twice",
         "state",
@@ -131,7 +137,9 @@ class GroupStatus:
             self.waiting = self.unread + self.owed
             oldest, dlq_rate = counts.oldest, counts.dlq_rate
         self.new_ms = now_ms  # When the first new entry was added.
+        self.first_wait_ms = 0
         if self.unread > 0:
+            self.first_wait_ms = _first_wait_ms(group, now_ms, ahead_ms)
             new = first_new(group)
             self.new_ms = (new >> 64) - ahead_ms
             oldest = min(oldest, new) if oldest else new
@@ -142,6 +150,10 @@ class GroupStatus:
         self.finished_rate = rates.per_second(group.number, done, now_ms)
         longest = longest_run(group) if self.in_progress else (0, 0)
         self.longest_id, self.longest_ms = longest
+        self.overdue_run_ms = 0  # How long that job has run, from overdue-ms on.
+        overdue_ms = group.settings.group_overdue_ms
+        if self.longest_id and 0 < overdue_ms <= now_ms - self.longest_ms:
+            self.overdue_run_ms = now_ms - self.longest_ms
         self.failing_id, self.failing_deliveries = refetched_job(group), 0
         if self.failing_id:
             tally = group.tally(self.failing_id)
@@ -212,6 +224,8 @@ class GroupStatus:
                 since_ms = self._unpolled_since_ms() + MINUTE_MS
             case State.OVERDUE:
                 since_ms = self.longest_ms + group.settings.group_overdue_ms
+            case State.LATE:
+                since_ms = now_ms - self.first_wait_ms + group.settings.group_late_ms
             case State.FAILING:
                 since_ms = self.failing_ms
             case State.BEHIND:
@@ -263,7 +277,9 @@ class GroupStatus:
             return State.PAUSED
         if is_ahead and self.unread:
             return State.STUCK
-        return self._too_slow(now_ms) or (State.CAP if is_full else None)
+        state = self._too_slow(now_ms) or (State.CAP if is_full else None)
+        is_late = 0 < group.settings.group_late_ms < self.first_wait_ms
+        return min(state or State.LATE, State.LATE) if is_late else state
 
     def _too_slow(self, now_ms: int) -> State | None:
         """UNREAD if there are no workers, OVERDUE if a job blocks one, BEHIND if there
@@ -284,9 +300,9 @@ class GroupStatus:
 
     def _is_overdue(self, now_ms: int) -> bool:
         """Whether a job has run for too long, and others do more than pass through."""
-        limit_ms = self.group.settings.group_overdue_ms
-        if not (limit_ms and self.longest_id) or now_ms < self.longest_ms + limit_ms:
+        if not self.overdue_run_ms:
             return False
+        limit_ms = self.group.settings.group_overdue_ms
         return self.owed > 0 or now_ms >= self.new_ms + min(limit_ms, MINUTE_MS)
 
     def _has_no_workers(self, now_ms: int) -> bool:
@@ -321,11 +337,19 @@ class GroupStatus:
         group = self.group
         if self.waiting <= group.ledger.rates.last(group.number):
             return False
-        if self.failing_id and self.delayed >= self.waiting:
+        may_be_failing = self.failing_id or not group.settings.group_failing_ms
+        if may_be_failing and self.delayed >= self.waiting:
             return False  # The backlog is one of failures: more workers would not help.
         if self.suspended and now_ms < self.new_ms + MINUTE_MS:
             return False  # Jobs start in time, and finish later on purpose.
         return _minutes_behind(group, _BEHIND_MINUTES) == _BEHIND_MINUTES
+
+
+def _first_wait_ms(group: Group, now_ms: int, ahead_ms: int) -> int:
+    """Entries that a seek or a new group has made new have not waited before that."""
+    id_ = first_waiting(group)
+    since_ms = max((id_ >> 64) - ahead_ms, group.activity.positioned_ms)
+    return max(now_ms - since_ms, 0) if id_ else 0
 
 
 def blocked_since(group: Group, reason: bytes) -> int:
@@ -337,6 +361,16 @@ def blocked_since(group: Group, reason: bytes) -> int:
     if reason == b"breaker" and group.limits is not None:
         return group.limits.breaker.opened_ms
     return group.activity.at_limit_since_ms
+
+
+def other_limits(group: Group) -> list[bytes]:
+    """The limits that a worse state can hide, and that held_back_by() leaves out."""
+    limits = (
+        (b"cap", is_capped(group)),
+        (b"acked-ahead", is_acked_ahead(group)),
+        (b"paused", group.paused),
+    )
+    return [name for name, applies in limits if applies]
 
 
 def is_capped(group: Group) -> bool:

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.consumers.handouts import Attempt
     from felixresp.engine.groups.group import Group
 
-_FAILING_MS: Final = 300_000  # Retries that span less are routine.
 _FAILURES_MIN: Final = 2
 _FAILED: Final = (b"fail", *EXPIRIES)  # How such attempts end.
 LOOKS_MAX: Final = 1000
@@ -69,7 +68,8 @@ def has_failed(group: Group, id_: EntryID, attempt: Attempt) -> bool:
 def failing(group: Group, now_ms: int) -> tuple[EntryID, int]:
     """A pending entry that keeps failing, and when it was first delivered; zeros if
     there is none. Its backoff counts to the end, which is known already."""
-    if group.histories:
+    failing_ms = group.settings.group_failing_ms
+    if failing_ms and group.histories:
         tallies = group.tallies
         ids: Iterable[EntryID] = islice(tallies, LOOKS_MAX)
         if group.suspended:
@@ -80,7 +80,7 @@ def failing(group: Group, now_ms: int) -> tuple[EntryID, int]:
                 continue
             if group.ended_suspended(id_):  # It has got further since it failed.
                 continue
-            if max(now_ms, group.delayed.get(id_, 0)) < tally.first_ms + _FAILING_MS:
+            if max(now_ms, group.delayed.get(id_, 0)) < tally.first_ms + failing_ms:
                 continue
             history = group.histories.get(id_, ())
             if sum([has_failed(group, id_, each) for each in history]) >= _FAILURES_MIN:

@@ -54,6 +54,10 @@ class TaskRow:
         self.last_failed: int = latest["last-failed"]
         self.last_reason: bytes = latest["last-reason"]
         self.dead: int = sum(part["dead"] for part in parts)
+        # A server of 0.8.0 or earlier sends neither of these fields.
+        self._may_fail = all(part.get("failing-ms") == 0 for part in parts)
+        keys = (part.get("suspects-in") for part in parts)
+        self.suspects_in: bytes | None = next(filter(None, keys), None)  # A stream.
         # By Unix minute. Without failures, ``done`` may be by quarter of an hour.
         self.done_by_minute = self._series("done")
         self.failed_by_minute = self._series("failed")
@@ -97,6 +101,11 @@ class TaskRow:
         return self.outage is not None and not self.outage.is_over
 
     @property
+    def needs_attention(self) -> bool:
+        """Tell whether it is failing in a queue whose failing-ms is not 0."""
+        return self.is_failing and not self._may_fail
+
+    @property
     def is_cut(self) -> bool:
         """Tell whether ``task`` is only the start of a long name."""
         return len(self.task) > NAME_BYTES
@@ -126,6 +135,10 @@ class Tasks:
     @property
     def failing(self) -> Sequence[TaskRow]:
         return [row for row in self.rows if row.is_failing]
+
+    @property
+    def needing_attention(self) -> Sequence[TaskRow]:
+        return [row for row in self.rows if row.needs_attention]
 
     @property
     def outages(self) -> Sequence[TaskRow]:

@@ -14,7 +14,8 @@ def settings(group: Description) -> Sequence[tuple[str, str]]:
     """Return the settings that govern delivery and retries, with their labels."""
     values = {name: printable(value) for name, value in group.settings.items()}
     if values.get("mode") == "redis":
-        return [("Mode", "redis: claims never expire, and no limit applies")]
+        mode = "Mode", "redis: claims never expire, and no limit applies"
+        return [mode, *group_limits(group.settings)]
     attempts = values.get("max-attempts", "0")
     return [
         ("Visibility timeout", age(group.visibility_ms)),

@@ -74,7 +74,7 @@ def _added_up(reply: Any, group: bytes, history_since: int) -> TaskFigures:
         history_since,
         has_tasks=bool(rows),
         run=run_percentiles(rows),
-        failing=[row for row in rows if row.is_failing],
+        failing=[row for row in rows if row.needs_attention],
         failed_by_minute=failed,
         failed_rate=failed[minute] + failed[minute - 1] * (1 - elapsed_ms / MINUTE_MS),
     )

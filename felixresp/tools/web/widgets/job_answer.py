@@ -8,10 +8,11 @@ from typing import NamedTuple
 
 from felixresp.text.escaping import printable, reason_line, reason_text
 from felixresp.text.formatting import age, counted, number
+from felixresp.tools.display.attempts import deliveries
 from felixresp.tools.display.explanations import entry_state
 from felixresp.tools.queries.details import Description, EntryStory, Letter
 from felixresp.tools.queries.steps import Child, Steps
-from felixresp.tools.web.widgets.timeline import Row, deliveries
+from felixresp.tools.web.widgets.timeline import Row
 
 _ROW_COLUMNS = 100  # Of an error, that a row shows even on a phone.
 

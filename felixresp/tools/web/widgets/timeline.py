@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from felixresp.text.escaping import printable, reason_line
 from felixresp.text.formatting import age, number, period
+from felixresp.tools.display.attempts import attempt_numbers, deliveries
 from felixresp.tools.display.explanations import attempt_end, enqueued_at
 from felixresp.tools.display.steps import step_kind
 from felixresp.tools.queries.details import Attempt, EntryStory, Letter
@@ -74,19 +75,6 @@ def span_text(ms: int) -> str:
 
 def state_of(story: EntryStory) -> str:
     return _STATES.get(story.state, story.state)
-
-
-def deliveries(story: EntryStory) -> tuple[list[Attempt], list[Attempt]]:
-    """Return the kept deliveries before the last redrive, and those since. The history
-    also has requests to cancel, and the end of a job that no worker held."""
-    held = [
-        one
-        for one in story.history
-        if one.ended not in ("cancel", "kill") and (one.consumer or one.lasted)
-    ]
-    # A redrive resets the time of the first delivery, but keeps the history.
-    since = [one for one in held if 0 < story.first_delivered <= one.began]
-    return held[: len(held) - len(since)], since
 
 
 def job_timeline(
@@ -156,7 +144,7 @@ def _own_timeline(
     ends = [one.began + one.lasted for one in story.history]
     died = letter.dead_at if letter else max(ends, default=now)
     timeline = Timeline(died if is_dead else max([now, *ends]), is_over=is_dead)
-    numbers = _numbers(since, story.attempts)
+    numbers = attempt_numbers(since, story.attempts)
     rows = _delivery_rows(since, numbers, steps)
     if rows:
         rows[-1] = _with_sequel(rows[-1], story, timeline.ended)
@@ -212,17 +200,6 @@ def _first_wait(
         delivered = story.first_delivered or (ended if letter else 0)
     bar = Bar(enqueued, delivered, "waiting", is_wait=True)
     return [_row(_WAITED, bar)] if delivered else []
-
-
-def _numbers(held: Sequence[Attempt], attempts: int) -> list[int]:
-    """Number the deliveries that count as attempts, and give the others 0. The count
-    goes backwards, because the oldest may be missing."""
-    numbers = []
-    for one in reversed(held):
-        counts = attempts > 0 and one.ended not in ("silent", "suspend")
-        numbers.append(attempts if counts else 0)
-        attempts -= counts
-    return numbers[::-1]
 
 
 def _delivery_rows(
