@@ -43,9 +43,11 @@ FIELDS = {
         last-poll blocked-by keys keys-blocked rate key-rate expired deliverable
         consumers longest-run longest-run-id failing-since failing-id suspended
         ran-twice advised-timeout mode last-recovery failing-deliveries died-together
-        advised-backoff group-count
+        advised-backoff first-wait overdue-run backlog-time late-ms failing-ms
+        also-blocked-by keys-blocked-by lapsed has-suspects group-count
         scheduled next-due cron-schedules retention held-by group id state due-field
-        unique-field max-backlog scheduled""",
+        unique-field max-backlog first-wait overdue-run scheduled first-wait
+        overdue-run""",
     "XGROUP DESCRIBE jobs workers": """
         head cursor tail lag backlog in-flight claimed delayed owed dead-letters
         redriven oldest-pending id age state holder attempts next-deadline blocked-by

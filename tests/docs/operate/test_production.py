@@ -20,7 +20,7 @@ from tests.support.waiting import WAIT_S, until
 
 PAGE = Page("operate/production.md")
 SERVICE, MEMORY, PASSWORD, TLS, FAILOVER, COMPLETE = PAGE.blocks("ini")
-RETAIN, RETRY, WORKER, TIMEOUT, CONNECT, BACKUP, ALERT = PAGE.blocks("sh")
+RETAIN, RETRY, WORKER, TIMEOUT, CONNECT, BACKUP, ALERT, LATE = PAGE.blocks("sh")
 
 
 @pytest.mark.usefixtures("client")
@@ -52,6 +52,15 @@ def test_a_finished_job_goes_and_a_dead_letter_stays_and_alerts(client, shell):
     until(lambda: [job for job, _ in client.xrange("jobs")] == [dead, failed])
     assert "of 20" in shell.look(f"felixresp explain jobs {failed}")
     shell.run(check, statuses=(3,))
+
+
+@pytest.mark.slow
+def test_the_checklist_says_what_is_late(client, shell):
+    shell.run(RETAIN, LATE)
+
+    setting = client.execute_command("XGROUP CONFIG GET jobs workers late-ms")
+
+    assert "600000" in str(setting)
 
 
 def test_the_command_lines_are_accepted(tmp_path):

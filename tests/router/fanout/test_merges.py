@@ -18,6 +18,7 @@ from felixresp.router.operation import Call, Shards
 from felixresp.shard_map import Process, ShardMap, even_shards
 from tests.commands.driver import Driver
 from tests.router.fanout.conftest import SHARDS, keys_of_all
+from tests.support.replies import as_dict
 
 DOWN = b"-TRYAGAIN down\r\n"
 
@@ -117,6 +118,25 @@ def test_the_overview_is_that_of_one_server_with_all_keys(resp, monkeypatch):
     for each in (*options, *(f"{each} BYQUEUE" for each in options)):
         expected = encode(caller.whole.run(f"XOVERVIEW {each}"), resp)
         assert rounded(caller.run(f"XOVERVIEW {each}")) == rounded(expected), each
+
+
+def test_the_slow_queues_of_all_shards_are_ranked_without_expiring_streams():
+    caller = Caller()
+    for number in range(8):
+        caller.write(b"r%d" % number, "XADD KEY * f v\n EXPIRE KEY 99999")
+        key = b"q%d" % number
+        caller.write(key, "XGROUP CREATE KEY g 0 MKSTREAM\n XADD KEY * f v")
+        caller.write(key, "XADD KEY * f v\n XPOLL KEY g w COUNT 1 VISIBILITY 9000000")
+        caller.write(key, "XGROUP CONFIG SET KEY g overdue-ms 0")
+        for driver in (*caller.drivers, caller.whole):
+            driver.wall_ms += 120_000
+            driver.now_ms += 120_000
+
+    request = "XOVERVIEW COUNT 1 WORST 9 BYQUEUE SLOW NOEXPIRING"
+    found = as_dict(caller.whole.show(request))
+    assert (found["first-wait"], found["expiring"]) == (960_000, 8)
+    assert [as_dict(row)["key"] for row in found["worst"]] == ["q0", "q1", "q2", "q3"]
+    assert rounded(caller.run(request)) == rounded(encode(caller.whole.run(request), 2))
 
 
 def test_the_unconsumed_lists_of_all_shards_are_ranked():
