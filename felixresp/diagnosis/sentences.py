@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from felixresp.diagnosis.notes import backlog_time, side_notes
+from felixresp.diagnosis.notes import backlog_time, long_delays, side_notes
 from felixresp.diagnosis.overview import Group, Stream
 from felixresp.diagnosis.queues import affected, as_group, share
 from felixresp.text.escaping import printable
@@ -21,6 +21,8 @@ def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
     failure behind that state, already escaped, if known."""
     describe = _SENTENCES.get(group.state)
     text = describe(stream, group, now) if describe else _counts(group)
+    if group.state == "runs":  # Otherwise a long delay is among the side notes.
+        text = " ".join((*long_delays(group), text))
     where = "" if group.state in _OF_ALL_PARTITIONS else share(stream, group)
     if describe and where:
         some = affected(stream, group)

@@ -20,7 +20,7 @@ from felixresp.diagnosis.notes import ONE_BY_ONE
 from felixresp.diagnosis.remedies import release_suspects
 from felixresp.text.formatting import number
 from felixresp.tools.display import task_stats as wording
-from felixresp.tools.display.hints import hint, redis_hint
+from felixresp.tools.display.hints import hint, remedy_line
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.reports.task_stats import (
     NO_TASKS,
@@ -160,9 +160,8 @@ def _outage(terminal: Terminal, row: TaskRow, now: int) -> Iterator[str]:
     yield from terminal.paragraph(wording.task_reason(row))
     if row.queue and row.group and not row.is_cut:
         if row.suspects_in:  # They are not in a backoff that a retry could end.
-            text, command = release_suspects(row.suspects_in, row.group)
             yield f"  Its jobs {ONE_BY_ONE}."
-            yield f"  {text}: {redis_hint(*command)}"
+            yield f"  {remedy_line(release_suspects(row.suspects_in, row.group))}"
         elif row.failed > row.dead:
             yield f"  Retry now: {_for_task('jobs run', row)}"
         if row.dead:

@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from dataclasses import replace
 
 from felixresp.client.url import ServerUrl, own_url
+from felixresp.diagnosis.remedies import Remedy
 from felixresp.text.escaping import shell_quoted
 from felixresp.tools.queries.connection import Arg
 
@@ -49,6 +50,11 @@ def redis_hint(*command: Arg) -> str:
     """Return the redis-cli command line that sends a command."""
     url, _ = _SERVER.get(_LOCAL)
     return _line(*url.redis_cli(), *command)
+
+
+def remedy_line(remedy: Remedy) -> str:
+    text, command = remedy
+    return f"{text}: {redis_hint(*command)}" if command else text
 
 
 def _flag_words(name: str, value: Arg) -> Iterable[bytes]:
