@@ -25,7 +25,9 @@ from felixresp.engine.changes import CronJob
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.intervention import DEAD
 from felixresp.engine.ids import MAX_ID, EntryID, format_id
-from felixresp.engine.scheduling.cron import run_now
+from felixresp.engine.scheduling.cron import Cron, run_now
+from felixresp.engine.streams.nodes import decode_fields
+from felixresp.engine.streams.unique import digest_of
 from felixresp.protocol.reply import Map, Reply
 
 _RUN = ((b"run", b"XCRON RUN <key> name"),)
@@ -58,7 +60,7 @@ def overview(ctx: Context, args: Args) -> Answer | Unfinished:
 
 def _overview(ctx: Context, options: _Options) -> Steps:
     # A job begins with its name, so these sort by key and name.
-    first: list[tuple[bytes, CronJob, EntryID, FailedRun | None]] = []
+    first: list[tuple[bytes, CronJob, EntryID, FailedRun | None, bytes | None]] = []
     matching = stopped = dead = 0
     for stream in (yield from streams_where(ctx, lambda stream: stream.cron)):
         key, cron, text = stream.key, stream.cron, options.text
@@ -75,7 +77,7 @@ def _overview(ctx: Context, options: _Options) -> Steps:
                     dead += 1
                 if (key, job.name) >= options.start:
                     last_id = failure.id if failure else cron.last_ids.get(job.name, 0)
-                    first.append((key, job, last_id, failure))
+                    first.append((key, job, last_id, failure, _outcome(cron, job)))
                 if len(first) > 2 * options.count:
                     first = sorted(first)[: options.count]
             yield 1 + len(job.entry) // UNIT_BYTES
@@ -87,8 +89,25 @@ def _overview(ctx: Context, options: _Options) -> Steps:
     return report(ctx, *counts, (b"schedules", rows), (b"dead", dead))
 
 
+def _outcome(cron: Cron, job: CronJob) -> bytes | None:
+    """Tell whether the last run appended an entry. A restart keeps only its time."""
+    if not job.last_ms:
+        return None
+    if job.name in cron.skipped:
+        return b"skipped"
+    settings = cron.stream.settings
+    if job.name in cron.last_ids or not settings.unique_field:
+        return b"appended"
+    return b"unknown" if digest_of(settings, decode_fields(job.entry)) else b"appended"
+
+
 def _row(
-    ctx: Context, key: bytes, job: CronJob, last_id: EntryID, failure: FailedRun | None
+    ctx: Context,
+    key: bytes,
+    job: CronJob,
+    last_id: EntryID,
+    failure: FailedRun | None,
+    outcome: bytes | None,
 ) -> Reply:
     return Map(
         (
@@ -104,6 +123,7 @@ def _row(
             (b"last-state", failure.state if failure else None),
             (b"last-group", failure.group if failure else None),
             (b"last-reason", failure.reason if failure else None),
+            (b"last-outcome", outcome),
         )
     )
 

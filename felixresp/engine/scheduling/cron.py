@@ -22,12 +22,13 @@ CRON_CHANGES: Final = CronSet, CronDeleted, CronAdvanced
 class Cron:
     """The cron schedules of one stream."""
 
-    __slots__ = ("_changed", "jobs", "last_ids", "stream")
+    __slots__ = ("_changed", "jobs", "last_ids", "skipped", "stream")
 
     def __init__(self, stream: Stream) -> None:
         self.stream = stream
         self.jobs: dict[bytes, CronJob] = {}
         self.last_ids: dict[bytes, EntryID] = {}  # Of each last run. Not stored.
+        self.skipped: set[bytes] = set()  # Last runs that appended nothing. Not stored.
         self._changed: set[bytes] = set()  # Dirty since the last snapshot.
 
     def next_ms(self) -> int:
@@ -40,6 +41,7 @@ class Cron:
         if isinstance(change, CronDeleted):
             del self.jobs[change.name]
             self.last_ids.pop(change.name, None)
+            self.skipped.discard(change.name)
             self.stream.ledger.due_queues.cron_count -= 1
             self._changed.add(change.name)
             return
@@ -119,7 +121,9 @@ def run_fields(job: CronJob, time_ms: int) -> list[bytes]:
 def append_run(stream: Stream, name: bytes, fields: list[bytes], wall_ms: int) -> None:
     """Raises NotResident, IDsExhausted."""
     stream.append_next(wall_ms, fields)
-    cron_of(stream).last_ids[name] = stream.last_id
+    cron = cron_of(stream)
+    cron.last_ids[name] = stream.last_id
+    cron.skipped.discard(name)
 
 
 def run_now(stream: Stream, job: CronJob, wall_ms: int) -> None:

@@ -10,7 +10,13 @@ from felixresp.engine.changes import CronAdvanced, CronJob
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.ids import MAX_ID
-from felixresp.engine.scheduling.cron import SET_BACK_MS, append_run, record, run_fields
+from felixresp.engine.scheduling.cron import (
+    SET_BACK_MS,
+    append_run,
+    cron_of,
+    record,
+    run_fields,
+)
 from felixresp.engine.scheduling.cron_lines import BadCronLine
 from felixresp.engine.scheduling.cron_times import next_time
 from felixresp.engine.scheduling.schedule import Schedule
@@ -144,14 +150,16 @@ class _Slice:
         self._spent += len(job.entry) // _COST_BYTES
         while stream.last_id != MAX_ID:
             try:
-                if not unique.waiting_duplicate(stream, digest, fields, self._wall_ms):
-                    append_run(stream, job.name, fields, self._wall_ms)
-                    unique.note(stream, digest, stream.last_id, self._wall_ms)
+                if unique.waiting_duplicate(stream, digest, fields, self._wall_ms):
+                    break
+                append_run(stream, job.name, fields, self._wall_ms)
+                unique.note(stream, digest, stream.last_id, self._wall_ms)
             except NotResident as missing:
                 self._load(missing)
                 self._spent += _LOAD_COST
             else:
                 return
+        cron_of(stream).skipped.add(job.name)
 
     def _next(self, stream: Stream, job: CronJob) -> int:
         """Return the next time. A RESTORE or another server may have brought a line or

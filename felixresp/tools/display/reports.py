@@ -11,6 +11,7 @@ from felixresp.tools.queries.reports.cron import CronRow
 from felixresp.tools.queries.reports.workers import QUEUES_MAX, Roster
 
 _QUEUES = 3
+_OUTCOMES = {"skipped": "skipped ", "unknown": "ran or skipped "}
 
 
 def queue_name(key: bytes) -> str:
@@ -46,7 +47,8 @@ def queue_names(queues: Sequence[bytes], count: int = _QUEUES) -> str:
 def last_run(row: CronRow, now: int) -> str:
     if not row.last:
         return "None known"
-    return f"{timestamp(row.last, now)}, {age(now - row.last, 1)} ago"
+    outcome = _OUTCOMES.get(row.last_outcome, "")
+    return f"{timestamp(row.last, now)}, {outcome}{age(now - row.last, 1)} ago"
 
 
 def last_failure(row: CronRow) -> str:

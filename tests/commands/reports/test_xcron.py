@@ -138,3 +138,46 @@ def test_a_restart_hides_no_failure(driver, absorbed_runs, mode, delay, state):
     driver.script("XCRON RUN s c")
     last_ids.clear()
     assert failures(driver)[1] == (None, None)
+
+
+def outcome(driver):
+    return overview(driver)[1][0]["last-outcome"]
+
+
+def test_a_run_that_appends_nothing_is_skipped(driver):
+    assert outcome(driver) is None
+    driver.pass_time(HOUR_MS)
+    assert outcome(driver) == "appended"
+    driver.pass_time(HOUR_MS)
+    driver.script(HOURLY)
+    assert outcome(driver) == "skipped"
+    driver.wall_ms -= 9 * HOUR_MS
+    driver.pass_time(1)
+    assert outcome(driver) == "skipped"
+    driver.script("XCRON RUN s c")
+    assert outcome(driver) == "appended"
+    driver.pass_time(HOUR_MS)
+    driver.script(f"XCRON DEL s c\n{HOURLY}")
+    assert outcome(driver) is None
+
+
+def test_the_outcome_depends_on_no_time_and_no_backlog(driver):
+    driver.script(f"XADD s {NOON_MS + 99 * HOUR_MS}-0 u ahead\nXCFGSET s MAX-BACKLOG 1")
+    driver.pass_time(5 * HOUR_MS + 60_000)  # As after downtime.
+    assert (outcome(driver), driver.show("XLEN s")) == ("appended", 2)
+    driver.pass_time(HOUR_MS)
+    assert (outcome(driver), driver.show("XLEN s")) == ("skipped", 2)
+    driver.script("XPOLL s g w COUNT 2")
+    driver.pass_time(HOUR_MS)
+    assert (outcome(driver), driver.show("XLEN s")) == ("appended", 3)
+
+
+def test_after_a_restart_only_a_unique_run_may_have_been_skipped(driver):
+    driver.script("XCRON SET s plain @hourly FIELDS n 1")
+    driver.pass_time(HOUR_MS)
+    driver.keyspace.stream(0, b"s").cron.last_ids.clear()  # These are not stored.
+
+    outcomes = [row["last-outcome"] for row in overview(driver)[1]]
+    assert outcomes == ["unknown", "appended"]
+    driver.pass_time(HOUR_MS)
+    assert outcome(driver) == "skipped"

@@ -6,6 +6,7 @@ import pytest
 
 from felixresp.cli.reports import cron as command
 from felixresp.tools.web.pages import cron
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)
@@ -86,3 +87,17 @@ def test_a_last_run_that_died_is_shown_with_its_reason(reader, call, redis):
     assert "OSError" in call(printed.partition("Details: felixresp ")[2])
     ask("XDLQ", "REDRIVE", "reports", "g", "ALL")
     assert "died" not in call("cron") + reader.get("/cron").text
+
+
+@pytest.mark.slow
+def test_a_skipped_run_is_shown_as_skipped(reader, call, redis):
+    ask = redis.execute_command
+    ask("XCRON", "SET", "sync", "each", "* * * * * *", "FIELDS", "unique", "same")
+    ask("XCFGSET", "sync", "UNIQUE-FIELD", "unique")
+
+    until(lambda: ", skipped " in call("cron sync"))
+
+    assert json.loads(call("cron sync --json"))["last_outcome"] == "skipped"
+    page = reader.get("/cron?q=sync")
+    assert "UTC skipped " in page.text
+    assert not any(to.startswith("/search") for to in page.links.values())

@@ -28,6 +28,7 @@ class CronRow:
     last_state: str = ""  # "dead" or "retrying" if the last run has failed.
     last_group: bytes = b""
     last_reason: bytes = b""
+    last_outcome: str = ""  # "appended", "skipped" or "unknown".
 
     def job_id(self, entry_id: bytes) -> bytes:
         """Return the own ID of the run with this entry."""
