@@ -90,6 +90,13 @@ def test_the_tools_show_a_task_as_a_call(shop, args, options, shown):
     assert task_call((k.encode(), v.encode()) for k, v in fields.items()) == shown
 
 
+def test_arguments_keep_their_letters(shop):
+    shop.app.send_task("t", ["José"], {"größe": "😀"})
+
+    ((_, fields),) = shop.client.xrange("celery")
+    assert (fields["args"], fields["kwargs"]) == ('["José"]', '{"größe": "😀"}')
+
+
 @pytest.mark.parametrize(
     ("eta", "due_ms"),
     [

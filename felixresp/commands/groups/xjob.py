@@ -61,6 +61,7 @@ from felixresp.engine.ids import MAX_ID, format_id
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Map, Reply
+from felixresp.text.spellings import kept_spelling
 
 _ADD = b"xjob|add"
 _HISTORY_DENIED = b"NOPERM No permissions to access the key of the queue's history"
@@ -231,7 +232,9 @@ def _scanner(args: Args) -> tuple[Scan, bytes]:
         if option == b"COUNT":
             count = read_count(args)
         elif option == b"TEXT" and not filter_.is_id:
-            filter_ = filter_._replace(text=args.bytes())
+            text = args.bytes()
+            escaped = kept_spelling(filter_.text, text)
+            filter_ = filter_._replace(text=text, escaped=escaped)
         elif option == b"ID" and not filter_.text:
             filter_ = filter_._replace(text=args.bytes(), is_id=True)
         elif option == b"TASK":

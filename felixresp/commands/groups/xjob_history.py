@@ -50,7 +50,7 @@ class ScanHistory(Scan):
         if self._is_id:
             return True
         self.work += len(_SEARCHED) * len(record)
-        return any(self._text in value_of(record, name) for name in _SEARCHED)
+        return any(self._has_text(value_of(record, name)) for name in _SEARCHED)
 
     def _has_id(self, entry: bytes) -> bool:
         return super()._has_id(entry) or self._text == value_of(entry, b"entry")

@@ -31,6 +31,7 @@ from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.scheduling.schedule import Page
 from felixresp.engine.streams.nodes import Node, View, decode_fields
 from felixresp.engine.streams.stream import Stream
+from felixresp.text.spellings import has_text
 
 ALL = b"all"
 # Work is counted in bytes read; these are the costs of everything else.
@@ -55,6 +56,7 @@ class Filter(NamedTuple):
     pattern: bytes | None = None  # The pattern of the reason, or its ID.
     reasons: bool = False  # Whether it reads them in every state.
     is_id: bool = False  # The text is the whole value of an ID field.
+    escaped: bytes = b""  # A second spelling of the text.
 
 
 def task_of(entry: bytes) -> bytes:
@@ -76,7 +78,8 @@ class Scan:
         self.work = 0
         self.wanted = count  # Jobs still to be found.
         self._state = state
-        self._text, self._task, self._pattern, reasons, self._is_id = filter_
+        self._text, self._task, self._pattern, reasons, self._is_id, escaped = filter_
+        self._escaped = escaped
         # A short ID, such as an order's number, is part of some value in every node.
         self._in_payload = b"\n%b\r" % self._text if self._is_id else self._text
         self._reads_reasons = reasons or state in (RETRYING, SUSPENDED, DEAD)
@@ -161,7 +164,8 @@ class Scan:
         if not node.resident:
             raise NotResident(stream, [node])
         self.work += _NODE_COST + node.listpack_bytes
-        return node.payload is None or self._in_payload in node.payload
+        payload = node.payload
+        return payload is None or has_text(payload, self._in_payload, self._escaped)
 
     def _matches(self, entry: bytes, reason: bytes = b"") -> bool:
         self.work += _ENTRY_COST + len(reason)
@@ -175,12 +179,13 @@ class Scan:
             return False
         if self._is_id:
             return self._in_payload in entry and self._has_id(entry)
-        if self._text in reason:
+        if not self._text or self._has_text(reason):
             return True
         # The raw entry also has its ID and lengths.
-        return self._text in entry and any(
-            self._text in string for string in decode_fields(entry)
-        )
+        return self._has_text(entry) and any(map(self._has_text, decode_fields(entry)))
+
+    def _has_text(self, data: bytes) -> bool:
+        return has_text(data, self._text, self._escaped)
 
     def _has_id(self, entry: bytes) -> bool:
         return self._text == value_of(entry, b"id")

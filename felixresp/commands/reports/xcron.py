@@ -29,6 +29,7 @@ from felixresp.engine.scheduling.cron import Cron, run_now
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.unique import digest_of
 from felixresp.protocol.reply import Map, Reply
+from felixresp.text.spellings import has_text, kept_spelling
 
 _RUN = ((b"run", b"XCRON RUN <key> name"),)
 _ROW_WORK = 10
@@ -39,6 +40,7 @@ class _Options:
     start: tuple[bytes, bytes] = (b"", b"")  # A key and a name.
     count: int = 100
     text: bytes = b""
+    escaped: bytes = b""  # A second spelling of the text.
 
 
 def overview(ctx: Context, args: Args) -> Answer | Unfinished:
@@ -52,7 +54,8 @@ def overview(ctx: Context, args: Args) -> Answer | Unfinished:
             case b"COUNT":
                 options.count = read_count(args)
             case b"TEXT":
-                options.text = args.bytes()
+                text = args.bytes()
+                options.text, options.escaped = text, kept_spelling(options.text, text)
             case _:
                 raise CommandError(SYNTAX)
     return run_incrementally(_overview(ctx, options))
@@ -62,14 +65,15 @@ def _overview(ctx: Context, options: _Options) -> Steps:
     # A job begins with its name, so these sort by key and name.
     first: list[tuple[bytes, CronJob, EntryID, FailedRun | None, bytes | None]] = []
     matching = stopped = dead = 0
+    text, escaped = options.text, options.escaped
     for stream in (yield from streams_where(ctx, lambda stream: stream.cron)):
-        key, cron, text = stream.key, stream.cron, options.text
+        key, cron = stream.key, stream.cron
         yield 1
         if not (cron and exists(ctx, stream) and may_see(ctx, b"xcron|list", key)):
             continue
         failed = yield from failed_runs(ctx, cron)
         for job in list(cron.jobs.values()):
-            if text in key or text in job.name or text in job.entry:
+            if text in key or text in job.name or has_text(job.entry, text, escaped):
                 matching += 1
                 stopped += job.next_ms == NEVER
                 failure = failed.get(job.name)

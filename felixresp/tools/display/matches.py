@@ -5,14 +5,15 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from felixresp.text.escaping import printable, truncate, whole_characters
+from felixresp.text.spellings import escaped_spelling
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.jobs import Fields, Job
 
 # For a search that finds nothing: lists show a call, which is not what is stored.
 HOW_STORED = (
-    'Arguments are searched as the JSON that is stored: order=17 is "order":17, and é'
-    " may be \\u00e9. Case and spaces matter, so try the value alone."
+    'Arguments are searched as the JSON that is stored: order=17 is "order":17.'
+    " Case and spaces matter, so try the value alone."
 )
 _BEFORE, _AFTER = 12, 30  # Bytes around the text.
 _NAME_COLUMNS = 30
@@ -34,13 +35,15 @@ class Match(NamedTuple):
 def match_of(text: bytes, fields: Fields, reason: bytes) -> Match:
     """Return the first match in a job that is known to have the text."""
     names = ((b"a field's name", name) for name, _ in fields)
+    escaped = escaped_spelling(text) or text
     for place, value in (*fields, (b"reason", reason), *names):
-        if (at := value.find(text)) >= 0:
+        spelling = text if text in value else escaped
+        if (at := value.find(spelling)) >= 0:
             return Match(
                 truncate(printable(place), _NAME_COLUMNS),
                 _before(value, at),
                 printable(text),
-                _after(value, at + len(text)),
+                _after(value, at + len(spelling)),
             )
     # A list has only the start of each job.
     return Match("a long field", "…", printable(text), "…")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Iterator, Sequence
 
 from felixresp.job_format import RECORD_VALUE_BYTES
@@ -77,9 +76,6 @@ def gaps(search: WordSearch) -> Iterator[str]:
         yield f"Names were {how}: the server is older than 0.8.0."
     if search.text:
         yield from _text_gaps(search.text)
-        if not search.word.isascii():
-            escaped = json.dumps(search.word.decode(errors="replace"))[1:-1]
-            yield f"Celery stores this text as {escaped}, which was not searched for."
 
 
 def _text_gaps(text: TextSearch) -> Iterator[str]:

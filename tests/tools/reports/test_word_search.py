@@ -276,12 +276,3 @@ def test_a_name_leads_to_its_result_without_a_history(redis, reader, call):
     for text in (call("find inv-9"), reader.get("/search?q=inv-9").text):
         assert re.search(r'(?s)Found 1 result.*Succeeded in mail.*"sent"', text)
     assert "Not found" in reader.get("/search?q=inv-90").text
-
-
-def test_a_search_for_other_letters_names_their_spelling_in_celery(redis, find):
-    redis.xadd("mail", {"task": "send", "args": json.dumps(["José"])})
-
-    tasks, _, notes = find("--text", "José")
-
-    spelling = re.search(r"Celery stores this text as (\S+),", notes)[1]
-    assert (tasks, find("--text", spelling)[0]) == ([], ["send"])

@@ -16,6 +16,7 @@ from felixresp.engine.groups.dlq.dead_letters import (
 )
 from felixresp.engine.groups.dlq.reasons import pattern_id
 from felixresp.engine.streams.nodes import decode_fields
+from felixresp.text.spellings import has_text, kept_spelling
 
 OPTIONS = frozenset(
     (
@@ -46,6 +47,7 @@ class Filters:
     since_ms: int = 0  # Inclusive lower bound of dead_ms.
     until_ms: int = TOO_LATE_MS  # Exclusive upper bound.
     text: bytes | None = None  # Substring of a field name or value.
+    escaped: bytes = b""  # A second spelling of the text.
     task: bytes | None = None
 
     def read(self, option: bytes, args: Args) -> None:
@@ -67,7 +69,8 @@ class Filters:
         elif option == b"UNTIL":
             self.until_ms = args.int()
         elif option == b"TEXT":
-            self.text = args.bytes()
+            text = args.bytes()
+            self.text, self.escaped = text, kept_spelling(self.text, text)
         elif option == b"TASK":
             self.task = args.bytes()
         else:
@@ -117,17 +120,19 @@ class Filters:
 
     def may_find(self, entries: bytes | None) -> bool:
         """Whether TEXT may occur in a node's payload; True if that is not in memory."""
-        return entries is None or (self.text or b"") in entries
+        return entries is None or self._has_text(entries)
 
     def finds(self, entry: bytes | None) -> bool:
         """Whether a raw entry passes TEXT and TASK; None is a deleted entry."""
-        text = self.text or b""
         # Only a prefilter: the raw entry includes its ID and lengths.
-        if entry is None or text not in entry:
+        if entry is None or not self._has_text(entry):
             return False
         if self.task is not None and not is_of_task(entry, self.task):
             return False
-        return not text or any(text in string for string in decode_fields(entry))
+        return not self.text or any(self._has_text(one) for one in decode_fields(entry))
+
+    def _has_text(self, data: bytes) -> bool:
+        return has_text(data, self.text or b"", self.escaped)
 
 
 def _with_pattern(letters: Sequence[DeadLetter], name: bytes) -> Sequence[DeadLetter]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from felixresp.text.spellings import text_options
 from felixresp.tools.queries.connection import Arg
 
 
@@ -48,9 +49,8 @@ class Filter:
 
     def options(self) -> Sequence[Arg]:
         """Return the filter as options of XJOB SCAN and XDLQ."""
-        options: list[Arg] = []
+        options: list[Arg] = [] if self.text is None else [*text_options(self.text)]
         for name, value in (
-            ("TEXT", self.text),
             ("TASK", self.task),
             ("PATTERN", self.pattern),
             ("REASON", self.reason_prefix),

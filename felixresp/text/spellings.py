@@ -1,0 +1,39 @@
+"""The two spellings of a text that is searched for: ``é``, and JSON's ``\\u00e9``.
+
+Many producers escape the letters beyond ASCII, and the tools show them unescaped. A
+request gives the option TEXT twice, the escaped spelling first: a server before 0.9.0
+then takes only the last, where it would refuse a new option.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+
+_BEYOND_ASCII = re.compile(r"[^\x00-\x7f]+")
+
+
+def escaped_spelling(text: bytes) -> bytes:
+    """Return the text with JSON's escapes; empty if it needs none, or is not UTF-8."""
+    if text.isascii():
+        return b""
+    try:
+        letters = text.decode()
+    except UnicodeDecodeError:
+        return b""
+    return _BEYOND_ASCII.sub(lambda run: json.dumps(run[0])[1:-1], letters).encode()
+
+
+def text_options(text: bytes) -> tuple[str | bytes, ...]:
+    """Return the options with which the server finds the text in either spelling."""
+    escaped = escaped_spelling(text)
+    return ("TEXT", escaped, "TEXT", text) if escaped else ("TEXT", text)
+
+
+def kept_spelling(earlier: bytes | None, text: bytes) -> bytes:
+    """Return an earlier TEXT if it is the escaped spelling of this one; else empty."""
+    return earlier if earlier and earlier == escaped_spelling(text) else b""
+
+
+def has_text(data: bytes, text: bytes, escaped: bytes) -> bool:
+    return text in data or (escaped != b"" and escaped in data)
