@@ -1,9 +1,10 @@
-"""The geometry of the charts of the last hour, one bar for each minute."""
+"""The geometry of the charts of up to an hour, one bar for each minute."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import dropwhile
+from math import ceil
 from typing import NamedTuple
 
 from felixresp.engine.rates import MINUTE_MS, MINUTES
@@ -14,12 +15,14 @@ _STEP, _BAR = 10, 7  # The width of a minute, and of its bar.
 _HEIGHT, _GAP = 200, 4  # Above the axis, and between it and the failures.
 _SPARK_HEIGHT = 40
 _BAR_MIN = 2  # So that one job among millions can be seen.
+_MINUTES_MIN = 10  # The shortest time that a chart spans.
 
 
 class Plot(NamedTuple):
     """SVG paths: bars for the finished jobs, a line for the enqueued ones, and bars
     below the axis for the failed attempts."""
 
+    width: int
     height: int
     grid: str
     finished: str
@@ -27,11 +30,12 @@ class Plot(NamedTuple):
     added: str
     failed: str
     scale: Sequence[tuple[str, str]]  # Each label, after its position from the top.
-    ticks: Sequence[int]  # The times at the quarters of the hour, without its end.
+    ticks: Sequence[int]  # The times at the quarters of the chart, without its end.
     summary: str
 
 
 class Spark(NamedTuple):
+    width: int
     finished: str  # An area.
     added: str
     summary: str
@@ -43,16 +47,19 @@ def plot(
     until_ms: int,
     failed: Sequence[int] = (),
 ) -> Plot:
+    count = bars_shown(added, finished, failed)
+    added, finished, failed = added[-count:], finished[-count:], failed[-count:]
     # All are on one scale, and the failures have half the height.
     top = round_up(max((*added, *finished, *(2 * one for one in failed)), default=0))
     heights, depths = (_scaled(each, top, _HEIGHT) for each in (finished, failed))
     lines = {0: top, _HEIGHT // 2: top // 2, _HEIGHT: 0}
     if depths:
         lines[_HEIGHT + _GAP + _HEIGHT // 2] = top // 2
-    height, quarter_ms = max(lines), MINUTES // 4 * MINUTE_MS
+    height, quarter_ms = max(lines), count * MINUTE_MS // 4
     return Plot(
+        width=count * _STEP,
         height=height,
-        grid="".join(f"M0 {y}H{MINUTES * _STEP}" for y in lines),
+        grid="".join(f"M0 {y}H{count * _STEP}" for y in lines),
         finished="".join(_bar(x, _HEIGHT, -size) for x, size in heights),
         caps="".join(f"M{x} {_HEIGHT - size}h{_BAR}" for x, size in heights),
         added=_line(added, top, _HEIGHT),
@@ -68,9 +75,20 @@ def spark(added: Sequence[int], finished: Sequence[int]) -> Spark | None:
     top = max((*added, *finished), default=0)
     if not top:
         return None
+    count = bars_shown(added, finished)
+    added, finished = added[-count:], finished[-count:]
     heights = _scaled(finished, top, _SPARK_HEIGHT)
     area = "".join(_bar(x, _SPARK_HEIGHT, -size, _STEP) for x, size in heights)
-    return Spark(area, _line(added, top, _SPARK_HEIGHT), _summary(added, finished))
+    line = _line(added, top, _SPARK_HEIGHT)
+    return Spark(count * _STEP, area, line, _summary(added, finished))
+
+
+def bars_shown(*series: Sequence[int], minutes: int = 1) -> int:
+    """Return how many of the last periods a chart shows: those from its first figure
+    on, and at least ten minutes. Without any figure it shows all."""
+    spans = [len(one) - at for one in series for at, value in enumerate(one) if value]
+    whole = max(map(len, series)) or MINUTES
+    return max(*spans, ceil(_MINUTES_MIN / minutes)) if spans else whole
 
 
 def round_up(highest: int) -> int:

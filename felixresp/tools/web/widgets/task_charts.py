@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.tools.queries.reports.task_stats import TaskRow, by_period
-from felixresp.tools.web.widgets.charts import round_up
+from felixresp.tools.web.widgets.charts import bars_shown, round_up
 
 _BAR_MIN = 2  # Percent of the height, so that one job among millions can be seen.
 _SIDES_RATIO_MAX = 3  # Leaves room for the labels on both sides of the axis.
@@ -25,7 +25,7 @@ class Bars:
     top: int  # The value at the upper edge.
     bottom: int  # The value at the lower edge.
     totals: tuple[int, int]  # Above and below the axis.
-    ticks: Sequence[int]  # The times at which the chart's quarters begin.
+    ticks: Sequence[int]  # The times at which the chart's equal parts begin.
 
 
 def outcomes(row: TaskRow, now: int, minutes: int, count: int) -> Bars:
@@ -42,6 +42,8 @@ def run_times(row: TaskRow, now: int) -> Bars:
 
 
 def _bars(above: Sequence[int], below: Sequence[int], now: int, minutes: int) -> Bars:
+    count = bars_shown(above, below, minutes=minutes)
+    above, below = above[-count:], below[-count:]
     top, bottom = round_up(max(above)), 0
     if any(below):
         least = max(top, *below) // _SIDES_RATIO_MAX
@@ -50,17 +52,18 @@ def _bars(above: Sequence[int], below: Sequence[int], now: int, minutes: int) ->
     axis = round(top * scale)
     ups, downs = _heights(above, scale), _heights(below, scale)
     step_ms = minutes * MINUTE_MS
-    end_ms, span_ms = (now // step_ms + 1) * step_ms, len(above) * step_ms
+    end_ms, span_ms = (now // step_ms + 1) * step_ms, count * step_ms
     return Bars(
         above="".join(f"M{at} {axis}v-{up}h.75V{axis}z" for at, up in ups),
         caps="".join(f"M{at} {axis - up}h.75" for at, up in ups),
         below="".join(f"M{at} {axis}v{down}h.75V{axis}z" for at, down in downs),
-        count=len(above),
+        count=count,
         axis=axis,
         top=top,
         bottom=bottom,
         totals=(sum(above), sum(below)),
-        ticks=range(end_ms - span_ms, end_ms, span_ms // 4),
+        # A tick within the last bar could be in the future.
+        ticks=range(end_ms - span_ms, end_ms, span_ms // min(count, 4)),
     )
 
 
