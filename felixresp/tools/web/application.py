@@ -6,13 +6,13 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from secrets import compare_digest
-from urllib.parse import urlsplit
 
 from aiohttp import web
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.shards import down_text
 from felixresp.client.url import ServerUrl
+from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.queues.lookup import check_shards
 from felixresp.tools.web.access.login import Login, read_form
 from felixresp.tools.web.access.public_url import PublicURL
@@ -74,7 +74,8 @@ async def _naming_down_shards(
     build: _PageBuilder, visit: Visit
 ) -> Page | Message | Redirect:
     down = await visit.session.server.run(check_shards(visit.name("key")))
-    result = await build(visit)
+    with hints_for(visit.session.server.url):
+        result = await build(visit)
     if down and isinstance(result, Page):
         frame = {"shards_down": down_text(down), "alarm": True}
         return replace(result, context={**result.context, **frame})
@@ -127,9 +128,7 @@ class Application:
             lambda user, password: Backend(url, user, password),
             requires_sign_in=requires_sign_in,
         )
-        self._responses = Responses(
-            address.root, server.path or urlsplit(server.name).netloc
-        )
+        self._responses = Responses(address.root, server)
         name = server.user or "default"
         self._login = Login(self._sessions, address, self._responses, name)
         self._metrics = MetricsEndpoint(self._login, metrics_match)
@@ -159,7 +158,9 @@ class Application:
         if not (self._address.is_ours(host) or self._allows_any_host(request.path)):
             text = "If this is the dashboard's address, start felixresp web with"
             code = f"--public-url http://{host}"
-            return self._message(request, 403, "Unknown host name", text, code)
+            message = Message(403, "Unknown host name", text, code, names_server=False)
+            session = self._login.session(request)
+            return self._responses.show_message(request, session, message)
         if request.method == "POST" and not self._address.is_from_here(origin, host):
             return self._message(
                 request, 403, _UNCHANGED, "The form came from another site."
@@ -210,15 +211,10 @@ class Application:
             return self._responses.failed(request, session, error)
 
     def _message(
-        self,
-        request: web.Request,
-        status: int,
-        title: str,
-        text: str = "",
-        code: str = "",
+        self, request: web.Request, status: int, title: str, text: str = ""
     ) -> web.Response:
         session = self._login.session(request)
-        message = Message(status, title, text, code)
+        message = Message(status, title, text)
         return self._responses.show_message(request, session, message)
 
     async def _close(self, _: web.Application) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from felixresp.client.reply_maps import named, read_map
+from felixresp.job_format import CELERY_FOLLOW_MAX_MS
 from felixresp.text.escaping import printable
 from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.finding import AmbiguousID, find_job
@@ -35,6 +36,11 @@ class QueueView:
     @property
     def group(self) -> bytes:
         return self.name or b""
+
+    @property
+    def is_of_celery(self) -> bool:
+        marks = (one.settings.get("follow-max-ms") for one in self.described.values())
+        return b"%d" % CELERY_FOLLOW_MAX_MS in marks
 
     @property
     def values(self) -> Mapping[str, bytes | None]:

@@ -8,6 +8,7 @@ from secrets import token_urlsafe
 from aiohttp import web
 
 from felixresp.client.errors import ReplyError
+from felixresp.client.url import ServerUrl
 from felixresp.clock import SystemClock, seconds
 from felixresp.text.escaping import printable
 from felixresp.tools.display.hints import hints_for
@@ -38,11 +39,13 @@ class _Cached:
 
 
 class Responses:
-    def __init__(self, root: str, server: str) -> None:
+    def __init__(self, root: str, server: ServerUrl) -> None:
         self._root = root
-        self._server = server
+        host = f"[{server.host}]" if ":" in server.host else server.host
+        self._server = server.path or f"{host}:{server.port}"
+        self._place = f"{self._server}, database {server.database}"
         self._clock = SystemClock()
-        self._rendering = Rendering(root, server)
+        self._rendering = Rendering(root, self._server)
 
     def respond(
         self, request: web.Request, session: Session, result: Page | Message | Redirect
@@ -96,6 +99,7 @@ class Responses:
             "is_stale": is_stale,
             "note": _cached(session, _flash_key(request.query.get(_FLASH_ID, ""))),
             "now": page.now,
+            "server_and_database": self._place,
             "shards_down": "",
             "token": session.token,
             "user": session.user,
@@ -111,7 +115,12 @@ class Responses:
     def show_message(
         self, request: web.Request, session: Session, message: Message
     ) -> web.Response:
-        context = {"message": message, "elsewhere": message.elsewhere}
+        place = self._place if message.names_server else ""
+        context = {
+            "message": message,
+            "elsewhere": message.elsewhere,
+            "server_and_database": place,
+        }
         now, reload_s = self._clock.wall_ms(), message.reload_s
         page = Page(
             "message.html", context, now, message.status, reload_s or 0, reload_s

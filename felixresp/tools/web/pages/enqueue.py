@@ -8,7 +8,7 @@ from secrets import token_urlsafe
 
 from felixresp.client.errors import ReplyError
 from felixresp.text.escaping import printable
-from felixresp.tools.display.hints import hint, hints_for
+from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.jobs import new_fields, stream_for
 from felixresp.tools.web.backend import Unreachable
@@ -21,27 +21,36 @@ _INPUTS = "task", "args", "kwargs", "fields"
 # The confirmation holds the job in hidden fields, and must fit into a request again.
 _BYTES_MAX, _FIELDS_MAX = 16 * 1024, 50
 _NOTHING = "Nothing was enqueued."
+_CELERY = Message(
+    409,
+    "This is a Celery queue",
+    "Its workers take only Celery's messages, so a job from this form would become a"
+    " dead letter. Send the task with Celery.",
+)
 
 
 async def enqueue_form(visit: Visit) -> Page | Message:
     queue = await view_queue(visit)
+    if queue.is_of_celery:
+        return _CELERY
     if "enqueue" not in queue.allowed:
         text = f"User {visit.session.user or 'default'} needs +xjob|add and +xadd."
         return Message(403, "Read-only access", text)
     return _form(queue, dict.fromkeys(_INPUTS, ""))
 
 
-async def enqueue(visit: Visit) -> Page | Redirect:
+async def enqueue(visit: Visit) -> Page | Redirect | Message:
     """Ask about the form's job, or enqueue the job of a confirmation."""
     queue = await view_queue(visit)
+    if queue.is_of_celery:
+        return _CELERY
     if visit.text("once"):
         return await _add(visit, queue)
     typed = {name: visit.values.get(name, ("",))[-1].strip() for name in _INPUTS}
     task, args, kwargs, lines = (text.encode() for text in typed.values())
     pairs = [line for line in lines.splitlines() if line]
     if len(task + args + kwargs + lines) > _BYTES_MAX or len(pairs) > _FIELDS_MAX:
-        with hints_for(visit.session.server.url):
-            command = hint("jobs enqueue", queue.key)
+        command = hint("jobs enqueue", queue.key)
         return _form(queue, typed, f"the job is too large: use {command} instead")
     try:
         fields = new_fields(task, args, kwargs, pairs, queue.now)

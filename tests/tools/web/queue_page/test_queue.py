@@ -7,6 +7,7 @@ import re
 import pytest
 from redis import Redis
 
+from felixresp.job_format import CELERY_FOLLOW_MAX_MS
 from felixresp.tools.web import responses
 from tests.tools.web.job_page import state_on
 from tests.tools.web.jobs import bury
@@ -179,3 +180,18 @@ def test_jobs_that_die_in_a_recovery_loop_name_mode_redis(reader, redis, page) -
         redis.xautoclaim("resize", "thumbs", "a", 0)
 
     assert "XGROUP CONFIG SET resize thumbs mode redis" in reader.get(page).text
+
+
+def test_a_celery_queue_takes_no_job_from_the_form(reader, redis):
+    redis.xgroup_create("celery", "workers", "0", mkstream=True)
+    form = reader.get(reader.get("/queue?key=celery").links["Enqueue…"]).forms[
+        "enqueue"
+    ]
+    confirmation = reader.send(form, ("task", "shop.send")).forms["enqueue"]
+    mark = "follow-max-ms", CELERY_FOLLOW_MAX_MS
+    redis.execute_command("XGROUP", "CONFIG", "SET", "celery", "workers", *mark)
+
+    assert "Enqueue…" not in reader.get("/queue?key=celery").links
+    for page in reader.get("/enqueue?key=celery"), reader.send(confirmation):
+        assert (page.status, page.heading) == (409, "This is a Celery queue")
+    assert redis.xlen("celery") == 0
