@@ -63,11 +63,11 @@ def _serve(server: str, args: argparse.Namespace) -> int:
     try:
         serving.run(
             server,
-            args.listen,
-            args.port,
+            (args.listen, args.port),
             args.public_url,
             args.metrics_match,
             requires_sign_in=args.require_sign_in,
+            hides_arguments=args.hide_arguments,
         )
     except ValueError as error:
         return fail(str(error))
@@ -122,6 +122,12 @@ def parser() -> argparse.ArgumentParser:
         "--require-sign-in",
         action="store_true",
         help="show nothing without a sign-in, even if the server has no password",
+    )
+    command.add_argument(
+        "--hide-arguments",
+        action="store_true",
+        help="show and search no arguments, results or other contents of jobs; errors"
+        " are still shown",
     )
     command.add_argument(
         "--port", type=int, default=8379, help="port to listen on (default: 8379)"

@@ -5,6 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 
+class OwnText(str):
+    """A text that a tool searches jobs for by itself, and that no user has chosen."""
+
+    __slots__ = ()
+
+
 def as_text(reply: Any) -> Any:
     """Decode all strings, also in nested lists. as_bytes() restores any bytes."""
     if isinstance(reply, list):

@@ -14,6 +14,7 @@ from felixresp.client.shards import down_text
 from felixresp.client.url import ServerUrl
 from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.queues.lookup import check_shards
+from felixresp.tools.web.access.hiding import Hidden
 from felixresp.tools.web.access.login import Login, read_form
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.sessions import Sessions
@@ -117,6 +118,7 @@ class Application:
         metrics_match: str = "",
         *,
         requires_sign_in: bool = False,
+        hides_arguments: bool = False,
     ) -> None:
         """A user name in ``url`` prefills the sign-in form. Raises ValueError for an
         invalid server URL."""
@@ -125,10 +127,12 @@ class Application:
             raise ValueError(_NO_PASSWORD)
         self._address = address
         self._sessions = Sessions(
-            lambda user, password: Backend(url, user, password),
+            partial(Backend, url, hides_arguments=hides_arguments),
             requires_sign_in=requires_sign_in,
         )
-        self._responses = Responses(address.root, server)
+        self._responses = Responses(
+            address.root, server, hides_arguments=hides_arguments
+        )
         name = server.user or "default"
         self._login = Login(self._sessions, address, self._responses, name)
         self._metrics = MetricsEndpoint(self._login, metrics_match)
@@ -186,7 +190,7 @@ class Application:
                 result = await _naming_down_shards(build_page, Visit(session, query))
             except SignedOut:
                 return await self._login.require_sign_in(request)
-            except (Unreachable, ReplyError, ValueError) as error:
+            except (Hidden, Unreachable, ReplyError, ValueError) as error:
                 return self._responses.failed(request, session, error)
             return self._responses.respond(request, session, result)
 
@@ -207,7 +211,7 @@ class Application:
             return self._responses.respond(request, session, result)
         except SignedOut:
             return await self._login.require_sign_in(request)
-        except (Unreachable, ReplyError, ValueError) as error:
+        except (Hidden, Unreachable, ReplyError, ValueError) as error:
             return self._responses.failed(request, session, error)
 
     def _message(

@@ -35,6 +35,7 @@ from felixresp.client.shortages import ask_shortages
 from felixresp.client.url import ServerUrl
 from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.text_replies import as_bytes, as_text
+from felixresp.tools.web.access.hiding import refuse_text_search, reply_filter
 from felixresp.worker.fail_fast import ask_to_fail_fast
 
 _POOL_SIZE = 4  # Concurrent requests per user.
@@ -129,7 +130,14 @@ def _in_round_trip(reply: Any) -> Any:
 class Backend:
     """One user's connections, opened on demand."""
 
-    def __init__(self, url: str, user: str = "", password: str = "") -> None:
+    def __init__(
+        self,
+        url: str,
+        user: str = "",
+        password: str = "",
+        *,
+        hides_arguments: bool = False,
+    ) -> None:
         """Without ``user``, connect unauthenticated. Raises ValueError for an invalid
         server URL."""
         options = {
@@ -141,6 +149,7 @@ class Backend:
             "socket_timeout": None,  # Each request has its own timeout.
         }
         self.url = replace(ServerUrl.parse(url), user=user, password=password)
+        self.hides_arguments = hides_arguments
         self._connections = [_Connection(options) for _ in range(_POOL_SIZE)]
         self._idle: asyncio.LifoQueue[_Connection] = asyncio.LifoQueue()
         for connection in self._connections:
@@ -153,17 +162,29 @@ class Backend:
             connection.is_expired = True
 
     async def ask(self, *arguments: Arg, timeout_s: float = REPLY_S) -> Any:
-        """Run a command. Raises ReplyError, SignedOut or Unreachable."""
-        return await self._send(
-            lambda client: client.execute_command(*arguments), timeout_s
+        """Run a command. Raises ReplyError, Hidden, SignedOut or Unreachable."""
+        shown = self._reply_filter(arguments)
+        return shown(
+            await self._send(
+                lambda client: client.execute_command(*arguments), timeout_s
+            )
         )
 
-    async def run(self, trips: RoundTrips[T], timeout_s: float = REPLY_S) -> T:
-        """Raises SignedOut or Unreachable."""
+    async def run(
+        self,
+        trips: RoundTrips[T],
+        timeout_s: float = REPLY_S,
+        *,
+        is_change: bool = False,
+    ) -> T:
+        """Raises Hidden, SignedOut or Unreachable. A change reads jobs whole, as it may
+        write them back: a page shows only its counts and errors."""
 
         async def send(commands: list[Command]) -> list[Any]:
+            filters = [self._reply_filter(one, is_change=is_change) for one in commands]
             replies = await self._send(partial(_pipelined, commands), timeout_s)
-            return list(map(_in_round_trip, replies))
+            pairs = zip(filters, replies, strict=True)
+            return [_in_round_trip(shown(reply)) for shown, reply in pairs]
 
         try:
             return await arun_trips(trips, send)
@@ -175,6 +196,15 @@ class Backend:
     async def shortages(self) -> list[Advice]:
         """Return advice if the server's memory or disk is full."""
         return advise(await self.run(ask_shortages()), self.url)
+
+    def _reply_filter(
+        self, command: Command, *, is_change: bool = False
+    ) -> Callable[[Any], Any]:
+        if self.hides_arguments:
+            refuse_text_search(command)
+            if not is_change:
+                return reply_filter(command)
+        return lambda reply: reply
 
     async def _send(self, request: _Request, timeout_s: float) -> Any:
         try:

@@ -19,7 +19,7 @@ async def read_examples(server: Backend, selection: Selection) -> list[Example]:
 async def perform(server: Backend, action: Action, timeout_s: float = REPLY_S) -> None:
     for step in action.steps():
         try:
-            await server.run(step, timeout_s)
+            await server.run(step, timeout_s, is_change=True)
         except (SignedOut, Unreachable) as error:
             action.lose(error_text(error))
 

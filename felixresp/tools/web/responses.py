@@ -13,6 +13,7 @@ from felixresp.clock import SystemClock, seconds
 from felixresp.text.escaping import printable
 from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.queues.lookup import MISSING
+from felixresp.tools.web.access.hiding import Hidden
 from felixresp.tools.web.access.sessions import Session
 from felixresp.tools.web.backend import NotAllowed, ShardUnreachable, Unreachable
 from felixresp.tools.web.links import link, name_from_url
@@ -28,6 +29,13 @@ _PAGE_S = 30
 _CACHED_MAX = 256 * 1024  # Pages with more characters are not cached.
 _FLASH_ID = "told"  # The query parameter with a flash message's ID.
 _UNKNOWN = "unknown "  # The start of the error for an unsupported command.
+_HIDDEN = Message(
+    403,
+    "Arguments are hidden",
+    "This dashboard was started with --hide-arguments, so it neither searches jobs for"
+    " a text nor enqueues any. Find a job by its ID or name, or filter by task"
+    " or reason.",
+)
 
 
 class _Cached:
@@ -39,13 +47,13 @@ class _Cached:
 
 
 class Responses:
-    def __init__(self, root: str, server: ServerUrl) -> None:
+    def __init__(self, root: str, server: ServerUrl, *, hides_arguments: bool) -> None:
         self._root = root
         host = f"[{server.host}]" if ":" in server.host else server.host
         self._server = server.path or f"{host}:{server.port}"
         self._place = f"{self._server}, database {server.database}"
         self._clock = SystemClock()
-        self._rendering = Rendering(root, self._server)
+        self._rendering = Rendering(root, self._server, hides_arguments=hides_arguments)
 
     def respond(
         self, request: web.Request, session: Session, result: Page | Message | Redirect
@@ -148,7 +156,9 @@ class Responses:
             text = f"User {user or 'default'} lacks the permission to view this."
             return Message(403, f"{_GROUP} is not accessible", text, code)
         if not isinstance(error, ReplyError):
-            return Message(400, "Invalid link")
+            return (
+                _HIDDEN if isinstance(error, Hidden) else Message(400, "Invalid link")
+            )
         if code.startswith(MISSING):
             text = "It was removed or renamed."
             return Message(404, f"{_GROUP} no longer exists", text)

@@ -17,19 +17,23 @@ _SHUTDOWN_S = 3
 
 def run(
     server: str,
-    listen: str,
-    port: int,
+    listen: tuple[str, int],
     url: str,
     metrics_match: str,
     *,
     requires_sign_in: bool,
+    hides_arguments: bool,
 ) -> None:
     """Raises ValueError for an invalid URL, and OSError if it cannot listen."""
     address = PublicURL.read(url) if url else PublicURL()
     application = Application(
-        server, address, metrics_match, requires_sign_in=requires_sign_in
+        server,
+        address,
+        metrics_match,
+        requires_sign_in=requires_sign_in,
+        hides_arguments=hides_arguments,
     )
-    asyncio.run(_serve(application, listen, port, address.root))
+    asyncio.run(_serve(application, *listen, address.root))
 
 
 async def _serve(application: Application, listen: str, port: int, root: str) -> None:

@@ -329,7 +329,17 @@ def dashboard(server, heading):
     """The pages for our server, with the flags of the command under the heading."""
     args = parse(*DASHBOARD.blocks("sh", heading))
     address = PublicURL.read(args.public_url) if args.public_url else None
-    return Reader(server.url, address, requires_sign_in=args.require_sign_in)
+    return Reader(
+        server.url,
+        address,
+        requires_sign_in=args.require_sign_in,
+        hides_arguments=args.hide_arguments,
+    )
+
+
+def test_the_flag_hides_arguments(server):
+    with dashboard(server, "Hide arguments") as reader:
+        assert "Arguments hidden" in reader.get("/").text
 
 
 def test_the_flag_closes_a_dashboard_without_a_password(server):

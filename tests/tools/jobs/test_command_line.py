@@ -192,7 +192,7 @@ def test_web_tells_its_two_urls_apart(monkeypatch, line, url, public):
     monkeypatch.setenv("FELIXRESP_URL", "redis://ann:secret@v:1?db=2&password=secret")
     monkeypatch.setattr(serving, "run", lambda *args, **_: started.append(args))
     web.run(line.split())
-    assert [(args[0], args[3]) for args in started] == [(url, public)]
+    assert [(args[0], args[2]) for args in started] == [(url, public)]
 
 
 def test_a_job_that_has_left_its_queue_may_have_succeeded(call, reader, redis, mail):

@@ -125,12 +125,17 @@ class Reader:
         address: PublicURL | None = None,
         *,
         requires_sign_in: bool = False,
+        hides_arguments: bool = False,
     ) -> None:
         self._runner = asyncio.Runner()
         with patch("felixresp.tools.web.rendering.Environment", _ENVIRONMENT):
             app = Application(
-                url, address or PublicURL(), requires_sign_in=requires_sign_in
+                url,
+                address or PublicURL(),
+                requires_sign_in=requires_sign_in,
+                hides_arguments=hides_arguments,
             ).build()
+        self.router = app.router
         self._runner.run(self._start(app))
 
     async def _start(self, app: object) -> None:

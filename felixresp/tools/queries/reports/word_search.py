@@ -16,6 +16,7 @@ from felixresp.tools.queries.reports.text_search import TextSearch
 IDS = "0"
 IDS_AND_NAMES = "0~0"
 EVERYTHING = "0~0~0"
+NAMES = "~0"
 NAMES_AND_TEXT = "~0~0"
 
 

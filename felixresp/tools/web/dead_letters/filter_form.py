@@ -58,7 +58,7 @@ def link_values(visit: Visit) -> dict[str, Any]:
         "task": _name_or_none(visit, "task"),
         "cause": _choice(visit, "cause", CAUSES),
         "age": _choice(visit, "age", AGES),
-        "text": visit.text("text"),
+        "text": visit.sought("text"),
         "since": visit.number("since") or None,
         "until": visit.number("until") or None,
     }

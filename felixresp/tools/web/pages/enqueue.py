@@ -11,6 +11,7 @@ from felixresp.text.escaping import printable
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.jobs import new_fields, stream_for
+from felixresp.tools.web.access.hiding import Hidden
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.question import Link, Question
 from felixresp.tools.web.queue_view import QueueView, view_queue
@@ -30,7 +31,7 @@ _CELERY = Message(
 
 
 async def enqueue_form(visit: Visit) -> Page | Message:
-    queue = await view_queue(visit)
+    queue = await _target(visit)
     if queue.is_of_celery:
         return _CELERY
     if "enqueue" not in queue.allowed:
@@ -41,7 +42,7 @@ async def enqueue_form(visit: Visit) -> Page | Message:
 
 async def enqueue(visit: Visit) -> Page | Redirect | Message:
     """Ask about the form's job, or enqueue the job of a confirmation."""
-    queue = await view_queue(visit)
+    queue = await _target(visit)
     if queue.is_of_celery:
         return _CELERY
     if visit.text("once"):
@@ -77,6 +78,13 @@ async def enqueue(visit: Visit) -> Page | Redirect | Message:
         ],
         button="Enqueue the job",
     ).page(queue.now)
+
+
+async def _target(visit: Visit) -> QueueView:
+    """Raises Hidden: a new job would tell whether another has its unique value."""
+    if visit.session.server.hides_arguments:
+        raise Hidden
+    return await view_queue(visit)
 
 
 def _form(queue: QueueView, typed: Mapping[str, str], mistake: str = "") -> Page:

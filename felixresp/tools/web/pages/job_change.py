@@ -89,7 +89,7 @@ async def apply(visit: Visit, change: JobChange) -> Flash:
     """Make the change, and say how it went."""
     wording = CHANGES[change.change]
     try:
-        await visit.session.server.run(change.run())
+        await visit.session.server.run(change.run(), is_change=True)
     except ReplyError as error:
         return refusal(_UNCHANGED, visit.session.user, error)
     except Unreachable as error:

@@ -9,6 +9,8 @@ from felixresp.tools.queries.history import history_without
 from felixresp.tools.queries.reports.search import ID_BYTES
 from felixresp.tools.queries.reports.word_search import (
     EVERYTHING,
+    IDS_AND_NAMES,
+    NAMES,
     NAMES_AND_TEXT,
     WordSearch,
 )
@@ -22,14 +24,16 @@ _QUEUES = 10  # Listed with how far they were searched.
 
 async def search(visit: Visit) -> Page | Message:
     text, cursor = visit.text("q").strip(), visit.text("cursor")
+    is_hidden = visit.session.server.hides_arguments
+    whole, rest = (IDS_AND_NAMES, NAMES) if is_hidden else (EVERYTHING, NAMES_AND_TEXT)
     if not 0 < len(text.encode()) <= ID_BYTES:
+        what = " or its name" if is_hidden else ", its name, or a part of its arguments"
         hint = (
-            "Enter a job's ID, its name, or a part of its arguments in the bar above,"
-            f" of {ID_BYTES:,} bytes at most."
+            f"Enter a job's ID{what} in the bar above, of {ID_BYTES:,} bytes at most."
         )
         return Message(400 if text else 200, "Find a job", hint)
     key = visit.name("key") if "key" in visit.values else None
-    found = WordSearch(text.encode(), ROWS, cursor or EVERYTHING, key)
+    found = WordSearch(text.encode(), ROWS, cursor or whole, key)
     server, began_s, spent_s = visit.session.server, seconds(), 0.0
     while not found.is_done and spent_s <= SEARCH_S:
         await server.run(found.step(is_late=spent_s > SEARCH_S * _LOOKUP_SHARE))
@@ -47,7 +51,7 @@ async def search(visit: Visit) -> Page | Message:
         "queues": queues,
         "listed": queues[:_QUEUES],
         "history": history,
-        "is_first": cursor in ("", NAMES_AND_TEXT),
-        "names_and_text": NAMES_AND_TEXT,
+        "is_first": cursor in ("", rest),
+        "after_ids": rest,
     }
     return Page("search.html", context, found.now or await visit.now())

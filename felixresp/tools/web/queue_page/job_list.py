@@ -38,7 +38,7 @@ def read_filter(visit: Visit) -> Filter:
             return b""
         return visit.name(name) if name in visit.values else None
 
-    text = visit.text("q").strip().encode() or None
+    text = visit.sought("q").strip().encode() or None
     return Filter(text, value("task", "no_task"), value("pattern", "no_reason"))
 
 
