@@ -102,8 +102,8 @@ def test_failures_hang_below_the_axis_on_the_scale_of_successes():
     bars = outcomes(row, 59 * MINUTE_MS, 1, 60)
 
     assert (bars.top, bars.bottom, bars.axis, bars.totals) == (60, 40, 60, (90, 40))
-    assert re.findall(r"M(\d+) 60v-(\d+)", bars.above) == [("58", "60"), ("59", "30")]
-    assert bars.below.startswith("M59 60v40")
+    assert re.findall(r"M(\d+) 60v-(\d+)", bars.above) == [("8", "60"), ("9", "30")]
+    assert bars.below.startswith("M9 60v40")
 
 
 def test_one_failure_among_millions_can_be_seen():
@@ -111,4 +111,4 @@ def test_one_failure_among_millions_can_be_seen():
 
     bars = outcomes(row, 59 * MINUTE_MS, 1, 60)
 
-    assert bars.below.startswith("M59 75v2h")
+    assert bars.below.startswith("M9 75v2h")
