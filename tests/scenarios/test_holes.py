@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from felixresp.engine.streams.trimming import Trim, trim
+from felixresp.engine.groups.references import trim
+from felixresp.engine.streams.trimming import Trim
 from tests.scenarios.world import World
 
 

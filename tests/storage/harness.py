@@ -23,6 +23,7 @@ from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Member
 from felixresp.engine.groups.consumers.history import read_history
 from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.references import trim
 from felixresp.engine.groups.settle import FAIL, Nack
 from felixresp.engine.keys.databases import swap
 from felixresp.engine.keys.keyspace import Keyspace
@@ -30,7 +31,7 @@ from felixresp.engine.payload import dump as payload
 from felixresp.engine.payload.dump import is_payload
 from felixresp.engine.streams import producers, trimming
 from felixresp.engine.streams.stream import Stream
-from felixresp.engine.streams.trimming import Trim, trim
+from felixresp.engine.streams.trimming import Trim
 from felixresp.storage.base import Batch, Failure, Recovered
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.segments import READY_MIN

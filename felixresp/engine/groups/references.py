@@ -17,6 +17,7 @@ from felixresp.engine.groups.consumers.progress import note_deletion
 from felixresp.engine.groups.dlq.dead_letters import record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import acked
+from felixresp.engine.groups.stats.trim_losses import trim_below
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import gone_among
@@ -120,6 +121,11 @@ def present(stream: Stream, ids: Sequence[EntryID]) -> Sequence[EntryID]:
     """The IDs whose entries are still in the stream. Raises NotResident."""
     gone = gone_among(stream, ids)
     return [id_ for id_ in ids if id_ not in gone]
+
+
+def trim(stream: Stream, wanted: Trim) -> int:
+    """Trim regardless of groups; return the number removed. Raises NotResident."""
+    return trim_below(stream, reach(stream, wanted))
 
 
 def trim_unneeded(

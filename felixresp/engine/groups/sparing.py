@@ -19,6 +19,7 @@ from typing import Any
 
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stats.trim_losses import TrimLosses, trim_below
 from felixresp.engine.ids import EntryID
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.streams.cache import need
@@ -68,7 +69,7 @@ class SparingTrim:
         letters = self._letters(start, before)
         first = next(filter(self._exists, letters), before)
         if not self._continues:
-            self._gone = int(self._at_once(partial(stream.trim_below, first)))
+            self._gone = int(self._at_once(partial(trim_below, stream, first)))
             if first == before:
                 return self._gone
         releases = stream.releases = stream.releases or Releases(stream)
@@ -112,8 +113,12 @@ class SparingTrim:
         self, start: EntryID, before: EntryID, letters: Sequence[EntryID]
     ) -> EntryID:
         """Remove [start, before) but for ``letters``; return how far LIMIT allowed."""
+        groups = self._stream.groups.values()
+        losses = [TrimLosses(group, start, before) for group in groups]
         while start < before and self._gone < self._limit:
             start = self._at_once(partial(self._step, start, before, letters))
+        for one in losses:
+            one.log()
         return min(start, before)
 
     def _step(

@@ -157,13 +157,19 @@ def note_trimmed(group: Group, first: EntryID, last: EntryID, count: int) -> Non
     """Like note_deleted(), for ``count`` entries from ``first`` to ``last``."""
     group.forget_new()
     if group.head < group.out_of_turn:
-        first = max(first, group.head + 1)
-        taken = {id_ for id_ in group.ahead if first <= id_ <= last}
-        taken.update(takewhile(last.__ge__, group.pending_from(first)))
-        taken.update(letter.id for letter in group.dead_letters.between(first, last))
-        count -= len(taken)
+        count -= count_taken(group, first, last)
     if count > 0:
         _note_holes(group, [(last, count)])
+
+
+def count_taken(group: Group, first: EntryID, last: EntryID) -> int:
+    """Count the IDs from ``first`` to ``last`` that the group has taken out of order,
+    above its head. Their entries may be gone."""
+    first = max(first, group.head + 1)
+    taken = {id_ for id_ in group.ahead if first <= id_ <= last}
+    taken.update(takewhile(last.__ge__, group.pending_from(first)))
+    taken.update(letter.id for letter in group.dead_letters.between(first, last))
+    return len(taken)
 
 
 def note_trimmed_front(group: Group, first: EntryID, last: EntryID, count: int) -> None:

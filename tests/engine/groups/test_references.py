@@ -17,10 +17,11 @@ from felixresp.engine.groups.references import (
     KEPT,
     POLICIES,
     thin,
+    trim,
     trim_unneeded,
 )
 from felixresp.engine.groups.settle import FATAL
-from felixresp.engine.streams.trimming import Trim, trim
+from felixresp.engine.streams.trimming import Trim
 from tests.scenarios.world import World
 
 ALL_OF_IT = Trim(0, 0, whole=False, limit=0)

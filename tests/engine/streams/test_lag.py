@@ -8,9 +8,10 @@ import pytest
 
 from felixresp.config import Settings
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.references import trim
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.gaps import entries_read_after, estimate, redis_lag
-from felixresp.engine.streams.trimming import Trim, trim
+from felixresp.engine.streams.trimming import Trim
 from tests.scenarios.world import World
 
 

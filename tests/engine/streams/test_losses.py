@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.engine.streams.trimming import Trim, lose, trim
+from felixresp.engine.groups.references import trim
+from felixresp.engine.streams.trimming import Trim, lose
 from tests.scenarios.world import World
 
 

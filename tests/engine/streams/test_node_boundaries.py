@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from felixresp.config import Settings
+from felixresp.engine.groups.references import trim
 from felixresp.engine.ids import format_id
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.streams.trimming import Trim, trim
+from felixresp.engine.streams.trimming import Trim
 from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire, named

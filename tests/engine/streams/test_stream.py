@@ -12,11 +12,12 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from felixresp.config import Settings
 from felixresp.engine.errors import IDsExhausted, IDTooSmall, NotResident
+from felixresp.engine.groups.references import trim
 from felixresp.engine.ids import MAX_ID, SEQ_MAX, format_id
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node, Slice, encode_entry
 from felixresp.engine.streams.stream import Stream
-from felixresp.engine.streams.trimming import Trim, trim
+from felixresp.engine.streams.trimming import Trim
 from tests.engine.entry_ids import make_id
 from tests.support.seeds import rounds
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from hypothesis import strategies as st
 from hypothesis.stateful import rule
 
-from felixresp.engine.streams.trimming import Trim, trim
+from felixresp.engine.groups.references import trim
+from felixresp.engine.streams.trimming import Trim
 from tests.simulation.machine import EngineAndModel
 from tests.simulation.promises import Promise, same
 

@@ -19,6 +19,7 @@ from felixresp.engine.groups.dlq.dead_letter_rate import NO_RATE, DeadLetterRate
 from felixresp.engine.groups.dlq.limit import blocks_at_limit, watch_limit
 from felixresp.engine.groups.dlq.reasons import classify
 from felixresp.engine.groups.stats.task_runs import note_dead, note_lost
+from felixresp.engine.groups.stats.trim_losses import log_dropped
 from felixresp.engine.ids import MIN_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import gone_among, note_skips
@@ -196,6 +197,7 @@ def record_losses(
         group.activity.skipped += len(gone)
         group.ledger.counts["entries_skipped"] += len(gone)
         note_skips(group, gone)
+        log_dropped(group, gone)
         group.record(Finished(group, list(gone)))
     if letters:
         counts, died = group.ledger.counts, len(letters)

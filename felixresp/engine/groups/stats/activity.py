@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from felixresp.engine.groups.stats.duplicates import Duplicates
     from felixresp.engine.groups.stats.measurements import Measurements
+    from felixresp.engine.ids import EntryID
     from felixresp.engine.task_stats import Task
 
 _LOG_INTERVAL_MS: Final = 60_000
@@ -32,6 +33,7 @@ class Activity:
         "refetched_id",
         "skipped",
         "tasks",
+        "trimmed_running",
         "unchecked_reads",
     )  # fmt: skip
 
@@ -53,6 +55,7 @@ class Activity:
         self.tasks: dict[bytes, Task] | None = None  # None until a job has a name.
         # Until then few XREADGROUPs look for one. So many more do not.
         self.unchecked_reads = 0
+        self.trimmed_running: set[EntryID] | None = None  # See trim_losses.py.
         self._finished_at_sample = 0
         self._lapses_logged_ms = 0
 

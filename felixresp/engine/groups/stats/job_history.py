@@ -9,9 +9,10 @@ from typing import Final
 
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import value_of
+from felixresp.engine.groups.stats.trim_losses import trim_below
 from felixresp.engine.ids import EntryID, digits_of, format_id
 from felixresp.engine.streams.stream import Stream
-from felixresp.engine.streams.trimming import Trim, trim
+from felixresp.engine.streams.trimming import Trim, reach
 from felixresp.job_format import HISTORY_NAME, RECORD_VALUE_BYTES
 
 _KEY_END: Final = f":{HISTORY_NAME}".encode()
@@ -62,7 +63,7 @@ def trim_history(history: Stream, length_max: int) -> int:
     # A node above the limit would never go.
     limit = max(_TRIM_LIMIT, history.padded_nodes[history.padding].live)
     whole_nodes = history.length > _EXACT_LENGTH_MAX
-    return trim(history, Trim(length_max, 0, whole_nodes, limit))
+    return trim_below(history, reach(history, Trim(length_max, 0, whole_nodes, limit)))
 
 
 def _attempts_and_first_delivery(group: Group, id_: EntryID) -> tuple[int, int]:

@@ -1,0 +1,115 @@
+"""Log the unfinished jobs that a trim deletes. In doubt the count is too low.
+
+A waiting job counts at once. A running one counts only if its group drops it: until
+then its worker can still acknowledge it. Dead letters were logged when they died.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.errors import NotResident
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.gaps import count_taken, may_be_gone
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+    from felixresp.engine.streams.stream import Stream
+
+_TRIMMED: Final = (
+    "unfinished jobs were trimmed, and will not be delivered; raise the trim's limit,"
+    " or spare such jobs with XCFGSET and RETENTION ACKED"
+)
+PENDING_MAX: Final = 10_000  # For one trim to look at, and for a group to remember.
+
+
+class TrimLosses:
+    """One group's jobs in [start, before). Create it before the trim, and call log()
+    after it. Neither reads from disk."""
+
+    def __init__(self, group: Group, start: EntryID, before: EntryID) -> None:
+        self._group = group
+        self._new = _count_new(group)
+        if group.head < group.out_of_turn:
+            self._new -= count_taken(group, start, before - 1)
+            if not group.resident:  # Only the store knows all that it has taken.
+                self._new = 0
+        self._pending: list[EntryID] = []
+        if group.pending:
+            for id_ in islice(group.indexed_from(start), PENDING_MAX):
+                if id_ >= before:
+                    break
+                if id_ in group.pending and _surely_exists(group.stream, id_):
+                    self._pending.append(id_)
+
+    def log(self) -> None:
+        group = self._group
+        lost = max(self._new - _count_new(group), 0)
+        for id_ in self._pending:
+            if not _is_surely_gone(group.stream, id_):  # The trim has spared it.
+                continue
+            if group.is_claimed(id_):
+                _remember_running(group, id_)
+            else:
+                lost += 1
+        if lost:
+            group.ledger.group_log.count(group, _TRIMMED, lost)
+
+
+def trim_below(stream: Stream, before: EntryID) -> int:
+    """Like ``Stream.trim_below``, and log what groups lose. Raises NotResident."""
+    last = before - 1
+    for group in stream.groups.values():
+        if _may_need(group, last):
+            break
+    else:  # Fast path: all these jobs are finished.
+        return stream.trim_below(before)
+    start = stream.padded_nodes[stream.padding].first if stream.length else before
+    groups = [group for group in stream.groups.values() if _may_need(group, last)]
+    losses = [TrimLosses(group, start, before) for group in groups]
+    gone = stream.trim_below(before)
+    for one in losses:
+        one.log()
+    return gone
+
+
+def log_dropped(group: Group, ids: Sequence[EntryID]) -> None:
+    """Log those of the group's dropped entries that were trimmed while they ran."""
+    running = group.activity.trimmed_running
+    if running and (lost := running.intersection(ids)):
+        running -= lost
+        group.ledger.group_log.count(group, _TRIMMED, len(lost))
+
+
+def _may_need(group: Group, last: EntryID) -> bool:
+    return group.cursor < last or len(group.behind) > 0
+
+
+def _remember_running(group: Group, id_: EntryID) -> None:
+    running = group.activity.trimmed_running or set()
+    if len(running) > 2 * len(group.pending):  # Acks do not pay for removing theirs.
+        running = {each for each in running if each in group.pending}
+    if len(running) < PENDING_MAX:
+        running.add(id_)
+    group.activity.trimmed_running = running
+
+
+def _count_new(group: Group) -> int:
+    """Count the new entries, with those that were taken out of order."""
+    return group.stream.length - group.passed + group.passed_over.count
+
+
+def _surely_exists(stream: Stream, id_: EntryID) -> bool:
+    try:
+        return stream.contains(id_)
+    except NotResident:
+        return not may_be_gone(stream, id_)
+
+
+def _is_surely_gone(stream: Stream, id_: EntryID) -> bool:
+    try:
+        return not stream.contains(id_)
+    except NotResident:
+        return False
