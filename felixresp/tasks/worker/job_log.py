@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 from felixresp.tasks.execution import Delivery, Ending, Run
+from felixresp.tasks.worker.ipc import LongRun
 from felixresp.tasks.worker.options import log
 from felixresp.worker.failures import keep_logging
 
@@ -39,6 +40,15 @@ def log_end(run: Run, ending: Ending, took_s: float | None) -> None:
     trace = (type(error), error, error.__traceback__) if failure.has_trace else None
     summary = _printable(failure.summary)
     log.log(level, "%s %s: %s", label(run.delivery), what, summary, exc_info=trace)
+
+
+def log_long_run(run: LongRun) -> None:
+    log.warning(
+        "%s has run for %.0f s: if it hangs, kill it, and give its task a timeout. %s",
+        run.label,
+        run.took_s,
+        run.stack.rstrip(),
+    )
 
 
 def _info(text: str, *values: str) -> None:
