@@ -307,6 +307,35 @@ def test_a_large_stream_keeps_its_delays(
     assert (job[b"state"], job[b"reason"]) == (b"suspended", b"waits")
 
 
+def test_the_target_logs_no_loss_for_jobs_that_the_source_has_finished(
+    start: Start, tmp_path: Path
+) -> None:
+    source, target = start(REDIS), start(FELIXRESP)
+    copy, ask = Copier(tmp_path, source, target), Raw(source)
+    add(ask, "jobs", "1-0", "2-0", "3-0", "4-0")
+    ask("XGROUP", "CREATE", "jobs", "workers", 0)
+    copy()
+    ask(
+        "XREADGROUP",
+        "GROUP",
+        "workers",
+        "a",
+        "COUNT",
+        2,
+        "NOACK",
+        "STREAMS",
+        "jobs",
+        ">",
+    )
+    ask("XTRIM", "jobs", "MAXLEN", 1)  # This loses the third job.
+
+    copy()
+
+    target.terminate()
+    losses = re.findall(r"(\d+) unfinished jobs were trimmed", "".join(target.lines))
+    assert losses == ["1"]
+
+
 def test_a_unix_socket_is_an_address_too(
     start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
