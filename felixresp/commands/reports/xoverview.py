@@ -43,8 +43,12 @@ from felixresp.commands.reports.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.row import Row
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
-from felixresp.engine.groups.stats.blocked_keys import keys_blocked_by, sample_cost
+from felixresp.engine.groups.lanes.reports import (
+    SAMPLED_LANES,
+    count_lanes,
+    held_back_by,
+    keys_blocked_by,
+)
 from felixresp.engine.groups.stats.first_wait import backlog_ms
 from felixresp.engine.groups.stats.holds import hold_of
 from felixresp.engine.groups.stats.job_history import is_history
@@ -367,7 +371,7 @@ class _Overview:
                     if status.dead_letters:
                         yield status.find_joint_death() // _LOOKS
             looks = len(group.consumers) + min(len(group.tallies), LOOKS_MAX)
-            yield 1 + (looks + sample_cost(group)) // _LOOKS
+            yield 1 + (looks + min(count_lanes(group).keys, SAMPLED_LANES)) // _LOOKS
         if not stream.groups:
             loads = self._loads
             is_queue = self._holds_tasks(stream)

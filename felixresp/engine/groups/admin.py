@@ -116,6 +116,7 @@ def pause(group: Group, now_ms: int, *, paused: bool) -> None:
         own, learned_ms = dict(group.own_settings), group.learned_visibility_ms
         _record(group, own, now_ms, learned_ms, paused=paused)
         group.paused_ms = now_ms if paused else 0
+        group.activity.resumed_ms = 0 if paused else now_ms
 
 
 def _record(

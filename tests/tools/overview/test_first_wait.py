@@ -68,7 +68,7 @@ def test_a_job_that_was_delivered_is_old_but_has_no_first_wait(settings, ending)
 
 
 @pytest.mark.parametrize("how", ["FAIL IDS 1 {}", "SILENT IDS 1 {} SUSPEND"])
-def test_jobs_behind_a_retrying_or_suspended_job_are_left_out_until_it_ends(how):
+def test_jobs_behind_a_retrying_or_suspended_job_are_left_out(how):
     clocked, driver = started("key-field k")
     driver.script("XADD s * k a\n XADD s * k a")
     (id_,) = poll(driver)
@@ -86,7 +86,47 @@ def test_jobs_behind_a_retrying_or_suspended_job_are_left_out_until_it_ends(how)
     clocked.advance(MINUTE_MS)
     assert first_wait(driver) == MINUTE_MS
     driver.script(f"XACK s g {id_}")
-    assert first_wait(driver) == 2 * HOUR_MS + 2 * MINUTE_MS
+    assert first_wait(driver) == MINUTE_MS
+
+    driver.script("XJOB CANCEL s g " + driver.show("XREVRANGE s + - COUNT 1")[0][0])
+    clocked.advance(1000)
+    assert first_wait(driver) == 1000  # The wait behind that job does not come back.
+
+
+def test_a_short_retry_does_not_hide_the_backlog_of_its_key():
+    clocked, driver = started("key-field k")
+    driver.script("XADD s * k a\n XADD s * k a")
+    clocked.advance(HOUR_MS)
+    driver.script(f"XNACK s g FAIL IDS 1 {poll(driver)[0]} DELAY 5000")
+    clocked.advance(5000)
+
+    driver.script(f"XACK s g {poll(driver)[0]}")
+
+    assert first_wait(driver) == HOUR_MS
+
+
+def test_a_dead_endpoint_never_makes_its_queue_late():
+    clocked, driver = started("key-field k max-attempts 2 failing-ms 0 late-ms 60000")
+    for _ in range(20):
+        driver.script("XADD s * k a")
+    for _ in range(15):
+        for delay_ms in (10 * MINUTE_MS, 0):
+            (id_,) = poll(driver)
+            clocked.advance(10_000)
+            assert first_wait(driver) <= 10_000
+            driver.script(f"XNACK s g FAIL IDS 1 {id_} DELAY {delay_ms}")
+            clocked.advance(delay_ms)
+
+
+def test_a_key_leaves_nothing_behind_after_its_retry():
+    _, driver = started("key-field k")
+    driver.script("XADD s * k a\n XADD s * k a")
+    driver.script(f"XNACK s g FAIL IDS 1 {poll(driver)[0]}")
+    for _ in range(2):
+        driver.script(f"XACK s g {poll(driver)[0]}")
+
+    waits = stream_of(driver).groups[b"g"].limits.lanes.retry_waits
+    assert (waits.began_ms, waits.since_ms) == ({}, {})
 
 
 @pytest.mark.slow
@@ -191,20 +231,26 @@ def retried_keys(driver):
     return keys
 
 
+def longest_wait(driver, new, left_out):
+    times = [int(id_.split("-")[0]) for id_, key in new.items() if key not in left_out]
+    return driver.wall_ms - min(times, default=driver.wall_ms)
+
+
 @pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("settings", [*GROUPS[:3], "key-field k priority-field p"])
 @pytest.mark.parametrize("seed", range(4))
 def test_it_agrees_with_a_naive_model(settings, seed):
     clocked, driver = started(f"max-attempts 0 {settings}")
     driver.script("CONFIG SET stream-node-max-entries 4")
-    rng, new, running = random.Random(seed), {}, set()
+    rng, new, running, ever_held = random.Random(seed), {}, set(), set()
     for _ in range(200):
         random_step(driver, rng, new, running)
         clocked.advance(1000)
 
         held = retried_keys(driver)
-        times = [int(id_.split("-")[0]) for id_, key in new.items() if key not in held]
-        assert first_wait(driver) == driver.wall_ms - min(times, default=driver.wall_ms)
+        ever_held = (ever_held | held) & set(new.values())
+        least, most = (longest_wait(driver, new, keys) for keys in (ever_held, held))
+        assert least <= first_wait(driver) <= most
 
 
 @pytest.mark.parametrize(
@@ -253,6 +299,18 @@ def test_the_backlogs_time_is_that_at_the_present_rate(jobs, every_ms):
 
     expected_ms = found["waiting"] / jobs * every_ms
     assert found["backlog-time"] == pytest.approx(expected_ms, rel=0.2)
+
+
+def test_a_pause_does_not_count_for_the_present_rate():
+    clocked, driver = started("")
+    add(driver, 5)
+    driver.script("XGROUP PAUSE s g")
+    clocked.advance(2 * HOUR_MS)
+    driver.script("XGROUP RESUME s g")
+    clocked.advance(MINUTE_MS)
+    finish(driver, 1)
+
+    assert 0 < group(driver)["backlog-time"] <= 8 * MINUTE_MS
 
 
 def fail_all(driver, delay_ms):

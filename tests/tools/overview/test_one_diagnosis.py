@@ -189,7 +189,7 @@ def test_each_state_has_the_same_sentence_and_remedies_everywhere(tools, state):
     for purpose, words in (*found.remedies, *found.advice):
         command = " ".join(w if isinstance(w, str) else w.decode() for w in words)
         for text in said:
-            assert purpose in text
+            assert timeless(purpose) in text
             assert timeless(command) in text
 
 
@@ -231,7 +231,25 @@ def test_a_rate_that_is_too_low_is_not_healthy(tools):
 
     assert headlines(tools) == ["1 queue, with a job waiting for 1 h"] * 3
     for text in details(tools):
-        assert "If the rate is too low, raise it." in text
+        assert "raise the group's rate" in text
+
+
+def test_a_rate_that_the_workers_do_not_reach_is_not_blamed(tools):
+    stage = Stage(tools, "rate '1000 1000'", jobs=30)
+    for _ in range(20):
+        stage.wait(MINUTE_MS - 5000)
+        stage.ack()
+
+    for text in details(tools):
+        assert "Start more workers" in text
+
+
+def test_a_first_job_within_its_limits_is_no_forgotten_xack(tools):
+    stage = Stage(tools, f"{LONG} overdue-ms {2 * HOUR_MS}", jobs=1)
+    stage.poll()
+    stage.wait(HOUR_MS)
+
+    assert "XACK" not in " ".join(details(tools))
 
 
 @pytest.mark.parametrize(
@@ -321,6 +339,7 @@ def test_jobs_that_run_one_by_one_are_released_and_not_retried(tools):
     assert WAITS.startswith(WORKER_DIED)
 
     said = tools.call("queues", 3), tools.call("tasks", 3), tools.page("/").text
+    said += tools.page("/tasks").text, tools.page("/tasks?key=s&task=send").text
     for text in (*details(tools), *said, tools.call(f"explain s {id_}")):
         assert "poison-isolation no" in text
         assert not re.search("Retry (it |them )?now|XJOB RUN|felixresp jobs run", text)

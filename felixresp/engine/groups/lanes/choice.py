@@ -227,9 +227,10 @@ class Choice:
                 lanes.flying[step.id] = step.lane
                 if queue is not None and queue.ring.rank:
                     lanes.priorities[step.id] = queue.ring.rank
+            elif queue is None:
+                lanes.priorities.pop(step.id, None)
+                lanes.note_end(self._group, step.lane)
             else:
-                if queue is None:
-                    lanes.priorities.pop(step.id, None)
                 lanes.drop_if_unused(step.lane)
         for step in self._steps:
             queue = step.queue

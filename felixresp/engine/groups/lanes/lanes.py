@@ -16,6 +16,7 @@ from felixresp.engine.due import NEVER
 from felixresp.engine.groups.lanes.fields import PRIORITY_MAX
 from felixresp.engine.groups.lanes.passed_over import Mask
 from felixresp.engine.groups.lanes.rate_limits import KeyRate
+from felixresp.engine.groups.lanes.retry_waits import RetryWaits
 from felixresp.engine.groups.lanes.sorted_ids import SortedIDs
 from felixresp.engine.ids import MAX_ID, EntryID
 
@@ -97,7 +98,7 @@ class Lanes:
     __slots__ = (
         "_by_rank", "_sweep_end", "_sweep_queues", "_unswept", "blocked", "by_key",
         "flying", "hints", "in_flight_max", "key_rate", "owing", "priorities", "queues",
-        "ready", "rings", "started", "unknown",
+        "ready", "retry_waits", "rings", "started", "unknown",
     )  # fmt: skip
 
     def __init__(self, in_flight_max: int, key_rate: KeyRate) -> None:
@@ -114,6 +115,7 @@ class Lanes:
         # Owed entries that have had an attempt, and whose key is in strict order. They
         # keep the key: none of its new entries overtakes them.
         self.started: set[EntryID] = set()
+        self.retry_waits: RetryWaits | None = None  # None until a key has had a retry.
         self.ready = self.blocked = 0  # Lanes with work that are open, and the others.
         self.hints = self.queues = 0
         # What a sweep has left: lanes, the last one's queues, the last one's items.
@@ -219,6 +221,8 @@ class Lanes:
     def drop_if_unused(self, lane: Lane) -> None:
         if not (lane.in_flight or lane.queues) and lane.owed is None:
             self.by_key.pop(lane.key, None)
+            if self.retry_waits is not None:
+                self.retry_waits.forget(lane)
 
     # --- new entries
 
@@ -255,6 +259,8 @@ class Lanes:
             is_pending = id_ in pending
             is_owed = is_pending and id_ in owed
             if is_pending and id_ in (self.owing if is_owed else self.flying):
+                if not is_owed:
+                    self._note_retry(group, self.flying[id_], id_)
                 continue
             lane = self.flying.pop(id_, None)
             if lane is not None:
@@ -270,7 +276,26 @@ class Lanes:
                 if self.priorities:
                     self.priorities.pop(id_, None)
                 self.place(lane)
-                self.drop_if_unused(lane)
+                self.note_end(group, lane)
+
+    def note_end(self, group: Group, lane: Lane) -> None:
+        """Note that a pending entry has left the lane."""
+        if self.retry_waits is not None and not self._is_taken(lane):
+            ledger = group.ledger
+            self.retry_waits.end(lane, ledger.now_ms, ledger.wall_ahead_ms)
+        self.drop_if_unused(lane)
+
+    def _note_retry(self, group: Group, lane: Lane, id_: EntryID) -> None:
+        """Note it if the lane's new entries wait for one that has run before."""
+        if lane.key and self._is_taken(lane) and id_ in group.histories:
+            if self.retry_waits is None:
+                self.retry_waits = RetryWaits()
+            began_ms = group.tally(id_).first_ms or group.ledger.now_ms
+            self.retry_waits.began_ms.setdefault(lane, began_ms)
+
+    def _is_taken(self, lane: Lane) -> bool:
+        """Whether pending entries use all that key-max-in-flight allows."""
+        return lane.in_flight + lane.started >= self.in_flight_max
 
     def hold(self, group: Group, lane: Lane, id_: EntryID) -> None:
         """Count a pending entry for its lane. ``priorities`` must be up to date."""
@@ -280,6 +305,7 @@ class Lanes:
             lane.in_flight += 1
             self.flying[id_] = lane
         self.place(lane)
+        self._note_retry(group, lane, id_)
 
     def add_owed(self, group: Group, lane: Lane, id_: EntryID) -> None:
         if lane.owed is None:

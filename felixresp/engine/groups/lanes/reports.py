@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from felixresp.engine.groups.dlq.limit import waits_for_memory
 from felixresp.engine.groups.lanes.fields import key_of, value_of
@@ -11,6 +12,8 @@ from felixresp.engine.ids import MIN_ID, EntryID
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
+
+SAMPLED_LANES: Final = 200  # The oldest, for a report. A group may have a million.
 
 
 class LaneCounts(NamedTuple):
@@ -45,6 +48,23 @@ def held_back_by(group: Group) -> list[bytes]:
         (b"lookahead", is_full and limits.unseen),
     )
     return memory + [reason for reason, applies in reasons if applies]
+
+
+def keys_blocked_by(group: Group) -> list[bytes]:
+    """Whether keys at a limit wait for a retry, or for their rate; from a sample."""
+    lanes = None if group.limits is None else group.limits.lanes
+    if lanes is None or not lanes.blocked:
+        return []
+    retrying = {} if lanes.retry_waits is None else lanes.retry_waits.began_ms
+    rate, causes = lanes.key_rate, []
+    if rate.count and any(
+        lane.is_blocked and lane not in retrying and rate.capacity(lane.key) <= 0
+        for lane in islice(lanes.by_key.values(), SAMPLED_LANES)
+    ):
+        causes.append(b"rate")
+    if any(lane.is_blocked for lane in islice(retrying, SAMPLED_LANES)):
+        causes.append(b"retry")
+    return causes
 
 
 def last_delivered(group: Group) -> EntryID:

@@ -31,6 +31,7 @@ class Activity:
         "polls_capped",
         "positioned_ms",
         "refetched_id",
+        "resumed_ms",
         "skipped",
         "tasks",
         "trimmed_running",
@@ -51,6 +52,7 @@ class Activity:
         self.measurements: Measurements | None = None  # Only in mode redis.
         # When the group was created, restored or moved: its backlog waits since then.
         self.positioned_ms = 0
+        self.resumed_ms = 0  # The end of the last pause.
         self.at_limit_since_ms = 0  # At max-in-flight or max-acked-ahead-ranges.
         self.tasks: dict[bytes, Task] | None = None  # None until a job has a name.
         # Until then few XREADGROUPs look for one. So many more do not.

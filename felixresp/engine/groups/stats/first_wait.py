@@ -2,24 +2,26 @@
 backlog takes.
 
 An alert goes by that job's age. So where the search would need a disk read or take too
-long, it returns a younger job or none, but never an older one.
+long, it takes a younger job or none.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups.lanes.passed_over import Mask, lowest_bit
-from felixresp.engine.groups.stats.blocked_keys import RETRY, sample_lanes
+from felixresp.engine.groups.lanes.fields import key_of
+from felixresp.engine.groups.lanes.passed_over import lowest_bit
+from felixresp.engine.groups.lanes.reports import SAMPLED_LANES
+from felixresp.engine.groups.lanes.retry_waits import added_ms_at
 from felixresp.engine.ids import EARLIEST_TIME_MS, EntryID
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.streams.gaps import next_known
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
-    from felixresp.engine.groups.lanes.lanes import Lanes, Queue
     from felixresp.engine.streams.stream import Stream
 
 _NO_TIME: Final = EARLIEST_TIME_MS << 64  # Nor is any lower ID a time.
@@ -27,29 +29,52 @@ _SKIPS_MAX: Final = 100  # Entries that are no longer new, before a search gives
 _SAMPLE_JOBS: Final = 10  # A rate of fewer jobs is mostly chance.
 
 
-def first_waiting(group: Group) -> EntryID:
-    """Return that job's ID, or a higher one; 0 if there is none."""
+def waits_since_ms(group: Group, ahead_ms: int) -> int:
+    """Return since when that job has waited; 0 if there is none. The wall clock, which
+    IDs use, is ``ahead_ms`` ahead of the result."""
     if group.paused:
         return 0
-    counts = group.evicted_counts
-    if counts.holds_keys if counts is not None else may_hold_keys(group):
-        lanes = None if group.limits is None else group.limits.lanes
-        return 0 if lanes is None or lanes.unknown else _first_in_lanes(group, lanes)
-    if group.passed_over.count:
-        mask = group.passed_over.masks[0]
-        return _id_at(mask, lowest_bit(mask.bits))
-    return _first_above_head(group)
+    counts, over = group.evicted_counts, group.passed_over
+    if counts.has_retry_waits if counts is not None else may_have_retry_waits(group):
+        since_ms = _among_keys(group, ahead_ms)
+    else:
+        if over.count:
+            added_ms = added_ms_at(over.masks[0], lowest_bit(over.masks[0].bits))
+        else:
+            added_ms = _first_above_head(group) >> 64
+        since_ms = added_ms and added_ms - ahead_ms
+    # Entries that a seek or a new group has made new have not waited before that.
+    return since_ms and max(since_ms, group.activity.positioned_ms)
 
 
-def may_hold_keys(group: Group) -> bool:
-    """Whether a pending job may keep new ones of its key waiting."""
-    settings = group.settings
-    if not (group.pending and settings.group_key_field):
+def may_have_retry_waits(group: Group) -> bool:
+    """Whether new jobs may wait, or have waited, behind a retry of their key."""
+    limits = group.limits
+    if limits is None or not limits.key_field:
         return False
-    lanes = None if group.limits is None else group.limits.lanes
-    if lanes is not None and not (lanes.unknown or lanes.started or lanes.blocked):
-        return False
-    return settings.group_key_max_in_flight > 0
+    if limits.lanes is None or limits.lanes.unknown:
+        return bool(group.pending)
+    waits = limits.lanes.retry_waits
+    return waits is not None and bool(waits.began_ms or waits.since_ms)
+
+
+def _among_keys(group: Group, ahead_ms: int) -> int:
+    limits, over = group.limits, group.passed_over
+    lanes = None if limits is None else limits.lanes
+    waits = None if lanes is None or lanes.unknown else lanes.retry_waits
+    if limits is None or lanes is None or waits is None or not over.count:
+        return 0
+    mask = over.masks[0]
+    if mask.node.resident:  # Fast path: the oldest new job has waited for no retry.
+        position = lowest_bit(mask.bits)
+        lane = lanes.by_key.get(key_of(mask.node.entry_at(position), limits.key_field))
+        since_ms = 0 if lane is None else waits.waits_since(lane, ahead_ms)
+        if since_ms == added_ms_at(mask, position) - ahead_ms:
+            return since_ms
+    next_up = [ring.first for ring in lanes.rings if ring.first is not None]
+    sample = chain(islice(lanes.by_key.values(), SAMPLED_LANES), next_up)
+    times = [waits.waits_since(one, ahead_ms) for one in sample if one.queues]
+    return min([ms for ms in times if ms], default=0)
 
 
 def first_timed(stream: Stream, above: EntryID = 0) -> EntryID:
@@ -82,44 +107,13 @@ def _first_above_head(group: Group) -> EntryID:
     return first_timed(stream, group.out_of_turn)
 
 
-def _first_in_lanes(group: Group, lanes: Lanes) -> EntryID:
-    ids = [
-        _first_in_queue(queue)
-        for lane, blocker in sample_lanes(group, lanes).items()
-        if blocker != RETRY
-        for queue in lane.queues
-    ]
-    return min([id_ for id_ in ids if id_], default=0)
-
-
-def _first_in_queue(queue: Queue) -> EntryID:
-    items = queue.items
-    for at in range(queue.at, min(len(items), queue.at + 2 * _SKIPS_MAX), 2):
-        mask: Mask = items[at]
-        position: int = items[at + 1]
-        if mask.bits >> position & 1:
-            return _id_at(mask, position)
-    return 0
-
-
-def _id_at(mask: Mask, position: int) -> EntryID:
-    """Return the entry's ID, or a higher one; 0 if it may be no time."""
-    node = mask.node
-    if node.resident:
-        id_ = node.id_at(position)
-        return id_ if id_ > _NO_TIME else 0
-    if node.first <= _NO_TIME:
-        return 0
-    return node.last if position else node.first
-
-
 def backlog_ms(group: Group, waiting: int, since_ms: int, now_ms: int) -> int:
     """Estimate how long the waiting jobs take; 0 if none has finished lately.
 
     The rate is that of the last minute, or of as many more as a slow queue needs. It
-    goes back no further than ``since_ms``: before that, workers may have been idle.
+    goes back no further than ``since_ms`` or a pause, when workers may have been idle.
     """
-    rates = group.ledger.rates
+    rates, since_ms = group.ledger.rates, max(since_ms, group.activity.resumed_ms)
     done, from_ms = group.activity.finished_since_sample, rates.end_ms
     for count in reversed(rates.hour(group.number)):
         is_enough = done >= _SAMPLE_JOBS and now_ms >= from_ms + MINUTE_MS

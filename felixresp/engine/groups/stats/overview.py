@@ -13,7 +13,10 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.dlq.limit import blocks_at_limit, is_overfull
 from felixresp.engine.groups.lanes.reports import first_passed_over
-from felixresp.engine.groups.stats.first_wait import first_waiting, may_hold_keys
+from felixresp.engine.groups.stats.first_wait import (
+    may_have_retry_waits,
+    waits_since_ms,
+)
 from felixresp.engine.groups.stats.joint_deaths import (
     NO_JOINT_DEATH,
     latest_joint_death,
@@ -63,7 +66,7 @@ class EvictedCounts:
         "consumers",
         "dlq_rate",
         "first_letter",
-        "holds_keys",
+        "has_retry_waits",
         "joint_death",
         "letters",
         "oldest",
@@ -81,7 +84,7 @@ class EvictedCounts:
         self.joint_death = latest_joint_death(group)
         self.dlq_rate = group.dead_letters.rate
         self.consumers = len(group.consumers)
-        self.holds_keys = may_hold_keys(group)
+        self.has_retry_waits = may_have_retry_waits(group)
         self.taken = _not_handed_out(group) - _unread(group)
 
 
@@ -139,7 +142,8 @@ class GroupStatus:
         self.new_ms = now_ms  # When the first new entry was added.
         self.first_wait_ms = 0
         if self.unread > 0:
-            self.first_wait_ms = _first_wait_ms(group, now_ms, ahead_ms)
+            since_ms = waits_since_ms(group, ahead_ms) or now_ms
+            self.first_wait_ms = max(now_ms - since_ms, 0)
             new = first_new(group)
             self.new_ms = (new >> 64) - ahead_ms
             oldest = min(oldest, new) if oldest else new
@@ -343,13 +347,6 @@ class GroupStatus:
         if self.suspended and now_ms < self.new_ms + MINUTE_MS:
             return False  # Jobs start in time, and finish later on purpose.
         return _minutes_behind(group, _BEHIND_MINUTES) == _BEHIND_MINUTES
-
-
-def _first_wait_ms(group: Group, now_ms: int, ahead_ms: int) -> int:
-    """Entries that a seek or a new group has made new have not waited before that."""
-    id_ = first_waiting(group)
-    since_ms = max((id_ >> 64) - ahead_ms, group.activity.positioned_ms)
-    return max(now_ms - since_ms, 0) if id_ else 0
 
 
 def blocked_since(group: Group, reason: bytes) -> int:
