@@ -22,6 +22,7 @@ from felixresp.commands.groups.top_k import TopK
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.reports.xoverview_databases import DATABASES, other_databases
 from felixresp.commands.reports.xoverview_full import checkpoint_errors, shortages
+from felixresp.commands.reports.xoverview_groups import age_ms, group_row
 from felixresp.commands.reports.xoverview_lists import (
     ListRow,
     keys_in_use,
@@ -46,20 +47,14 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import (
     SAMPLED_LANES,
     count_lanes,
-    held_back_by,
-    keys_blocked_by,
 )
-from felixresp.engine.groups.stats.first_wait import backlog_ms
 from felixresp.engine.groups.stats.holds import hold_of
 from felixresp.engine.groups.stats.job_history import is_history
-from felixresp.engine.groups.stats.joint_deaths import advised_backoff
 from felixresp.engine.groups.stats.overview import (
     STATES,
     GroupStatus,
     State,
-    other_limits,
 )
-from felixresp.engine.groups.stats.suspects import some_suspects
 from felixresp.engine.groups.stats.task_queues import holds_tasks
 from felixresp.engine.groups.stats.trouble import LOOKS_MAX
 from felixresp.engine.ids import format_id
@@ -398,7 +393,7 @@ class _Overview:
         figures = Figures(
             row.state, row.needs_attention, row.backlog, row.held_up, row.in_progress,
             row.retrying, row.dead_letters, row.added_rate, row.finished_rate,
-            self._age_ms(row.oldest_ms), row.routine_retries,
+            age_ms(row.oldest_ms, self._now_ms), row.routine_retries,
             long_delay(row.first_wait_ms, row.overdue_run_ms),
         )  # fmt: skip
         if options.figures:
@@ -416,9 +411,6 @@ class _Overview:
             if options.worst and row.needs_attention:
                 self._worst.add(ORDERS[b"state"](figures), key, None)
 
-    def _age_ms(self, since_ms: int) -> int:
-        return max(self._now_ms - since_ms, 0) if since_ms else 0
-
     def _summary(self) -> Iterator[_Pair]:
         sums = self._sums
         yield b"now", self._now_ms + self._ahead_ms
@@ -427,7 +419,7 @@ class _Overview:
         yield b"matching", self._states[self._options.state]
         yield b"waiting", sums.waiting
         yield b"in-work", sums.in_progress
-        yield b"oldest", self._age_ms(sums.oldest_ms)
+        yield b"oldest", age_ms(sums.oldest_ms, self._now_ms)
         yield b"added-rate", round(sums.added_rate, DIGITS)
         yield b"finished-rate", round(sums.finished_rate, DIGITS)
         yield b"dead-letters", sums.dead_letters
@@ -445,13 +437,14 @@ class _Overview:
         yield b"added-rate", round(row.added_rate, DIGITS)
         yield b"waiting", row.waiting
         yield b"in-work", row.in_progress
-        yield b"oldest", self._age_ms(row.oldest_ms)
+        yield b"oldest", age_ms(row.oldest_ms, self._now_ms)
         yield b"finished-rate", round(row.finished_rate, DIGITS)
         yield b"dead-letters", row.dead_letters
         if self._options.hour:
             yield b"added-hour", stream.ledger.rates.hour(stream.number)
             yield b"finished-hour", row.finished_hour or [0] * MINUTES
-        yield b"groups", [Map(tuple(self._show_group(each))) for each in row.worst()]
+        groups = (group_row(self._ctx, one, self._now_ms) for one in row.worst())
+        yield b"groups", [Map(tuple(pairs)) for pairs in groups]
         yield b"group-count", row.group_count
         schedule, cron = stream.schedule, stream.cron
         due_ms = min([part.next_ms() for part in (schedule, cron) if part] or [NEVER])
@@ -468,68 +461,6 @@ class _Overview:
             yield b"retrying", row.retrying
         yield b"first-wait", row.first_wait_ms
         yield b"overdue-run", row.overdue_run_ms
-
-    def _show_group(self, status: GroupStatus) -> Iterator[_Pair]:
-        group, ctx = status.group, self._ctx
-        since_ms = status.since_ms(self._now_ms)
-        yield b"name", group.name
-        yield b"state", status.name
-        yield b"since", since_ms and ctx.on_the_wall(since_ms)
-        yield b"waiting", status.waiting
-        yield b"in-work", status.in_progress
-        yield b"delayed", status.delayed
-        yield b"owed", status.owed
-        yield b"oldest", self._age_ms(status.oldest_ms)
-        yield b"finished", group.activity.finished
-        yield b"finished-rate", round(status.finished_rate, DIGITS)
-        yield b"dead-letters", status.dead_letters
-        yield b"dead-hour", status.dead_hour
-        yield b"workers", status.count_workers()
-        last_poll_ms = group.activity.last_poll_ms
-        yield b"last-poll", last_poll_ms and ctx.on_the_wall(last_poll_ms)
-        lanes, settings = count_lanes(group), group.settings
-        yield b"blocked-by", held_back_by(group)
-        yield b"keys", lanes.keys
-        yield b"keys-blocked", lanes.blocked
-        yield b"rate", settings.group_rate.encode()
-        yield b"key-rate", settings.group_key_rate.encode()
-        yield b"expired", group.activity.expired
-        yield b"deliverable", status.count_deliverable()
-        yield b"consumers", status.consumers
-        longest, failing = status.longest_id, status.failing_id
-        yield b"longest-run", self._age_ms(status.longest_ms)
-        yield b"longest-run-id", format_id(longest) if longest else None
-        yield b"failing-since", status.failing_ms and ctx.on_the_wall(status.failing_ms)
-        yield b"failing-id", format_id(failing) if failing else None
-        yield b"suspended", status.suspended
-        yield b"ran-twice", status.ran_twice
-        yield b"advised-timeout", status.advised_timeout_ms
-        yield b"mode", group.mode.name.encode()
-        recovery_ms = status.last_recovery_ms
-        yield b"last-recovery", recovery_ms and ctx.on_the_wall(recovery_ms)
-        yield b"failing-deliveries", status.failing_deliveries
-        death = status.joint_death
-        yield b"died-together", death.jobs
-        yield b"advised-backoff", advised_backoff(group, death)
-        yield from self._show_delays(status)
-
-    def _show_delays(self, status: GroupStatus) -> Iterator[_Pair]:
-        """Yield how long a group's jobs wait and run, and the likely causes."""
-        group, now_ms = status.group, self._now_ms
-        since_ms = now_ms - status.first_wait_ms
-        yield b"first-wait", status.first_wait_ms
-        yield b"overdue-run", status.overdue_run_ms
-        yield (
-            b"backlog-time",
-            status.first_wait_ms
-            and backlog_ms(group, status.waiting, since_ms, now_ms),
-        )
-        yield b"late-ms", group.settings.group_late_ms
-        yield b"failing-ms", group.settings.group_failing_ms
-        yield b"also-blocked-by", other_limits(group)
-        yield b"keys-blocked-by", keys_blocked_by(group)
-        yield b"lapsed", group.activity.lapsed
-        yield b"has-suspects", int(bool(some_suspects(group)))
 
 
 ROWS: tuple[Row, ...] = (
