@@ -70,7 +70,8 @@ class Filters:
             self.until_ms = args.int()
         elif option == b"TEXT":
             text = args.bytes()
-            self.text, self.escaped = text, kept_spelling(self.text, text)
+            self.escaped = kept_spelling(self.text, text)
+            self.text = text
         elif option == b"TASK":
             self.task = args.bytes()
         else:
