@@ -100,7 +100,7 @@ def test_the_worker_recycles_isolates_and_serves_http(
 
 @pytest.mark.slow
 def test_a_command_runs_beside_a_test_server(mac: Simulated) -> None:
-    script = 'trap "echo $REDIS_URL; exit" TERM; kill $PPID; sleep 600 & wait'
+    script = 'trap "echo $REDIS_URL; exit 0" TERM; kill $PPID; sleep 600 & wait'
 
     assert mac.felixresp("test", "sh", "-c", script).startswith("redis://127.0.0.1:")
 
