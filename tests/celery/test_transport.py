@@ -90,11 +90,14 @@ def test_the_tools_show_a_task_as_a_call(shop, args, options, shown):
     assert task_call((k.encode(), v.encode()) for k, v in fields.items()) == shown
 
 
-def test_arguments_keep_their_letters(shop):
-    shop.app.send_task("t", ["José"], {"größe": "😀"})
+def test_arguments_keep_the_escapes_that_scripts_search_for(shop):
+    shop.app.send_task("t", ["José"], {"größe": 1})
 
     ((_, fields),) = shop.client.xrange("celery")
-    assert (fields["args"], fields["kwargs"]) == ('["José"]', '{"größe": "😀"}')
+    assert (fields["args"], fields["kwargs"]) == (
+        r'["Jos\u00e9"]',
+        r'{"gr\u00f6\u00dfe": 1}',
+    )
 
 
 @pytest.mark.parametrize(

@@ -62,6 +62,12 @@ def test_the_dashboard_finds_both(reader, path):
     assert "a long field" not in page.text
 
 
+def test_the_escaped_spelling_still_finds_its_own_jobs(call):
+    found = call("find --json --text", r"Jos\u00e9")
+
+    assert [found.count(f'"task", "{task}"') for task in ("escaped", "plain")] == [4, 0]
+
+
 def test_a_change_takes_what_was_listed(call):
     call(f"dead discard mail --text {NAME} --yes")
 
