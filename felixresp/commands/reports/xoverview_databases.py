@@ -110,7 +110,7 @@ class _Report:
         ctx = self._ctx
         row, ahead_ms = StreamRow(stream, ctx.now_ms), ctx.wall_ms - ctx.now_ms
         if not stream.groups:
-            if stream.expire_ms is not None or is_history(stream):
+            if row.is_expiring or is_history(stream):
                 return None
             row.add_unread(ctx.now_ms, ahead_ms, holds_tasks=False)
         for group in list(stream.groups.values()):
