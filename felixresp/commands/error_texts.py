@@ -66,6 +66,7 @@ XGROUP_NO_KEY = (
     b"may want to use the MKSTREAM option to create an empty stream automatically."
 )
 COUNT_NOT_POSITIVE = b"ERR COUNT must be > 0"
+NO_KEY_FIELD = b"ERR The group has no keys: it needs a key-field, and mode lease"
 NOT_LEASED = (
     b"ERR The group is in mode redis, which has no such command: XGROUP CONFIG SET key "
     b"group mode lease"

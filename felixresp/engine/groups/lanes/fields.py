@@ -49,12 +49,19 @@ value_of: Final[Callable[[bytes, bytes], bytes]] = (
 
 
 def key_of(entry: bytes, name: bytes) -> bytes:
-    """The entry's key; empty for none. A long one is replaced by a hash, which is
-    longer than any key that is kept."""
-    key = value_of(entry, name) if name else b""
+    """The key of the entry's lane; empty for none."""
+    return lane_key(value_of(entry, name)) if name else b""
+
+
+def lane_key(key: bytes) -> bytes:
+    """Replace a long key by a hash, which is longer than any key that is kept."""
     if len(key) <= _KEY_BYTES_MAX:
         return key
     return blake2b(key, digest_size=_KEY_BYTES_MAX + 1).digest()
+
+
+def is_hashed(key: bytes) -> bool:
+    return len(key) > _KEY_BYTES_MAX
 
 
 def priority_of(entry: bytes, name: bytes) -> int:
