@@ -23,6 +23,8 @@ from felixresp.commands.groups import (
     xpoll,
 )
 from felixresp.commands.groups.dlq import xdlq
+from felixresp.commands.groups.keys import listing as key_listing
+from felixresp.commands.groups.keys import rules as key_rules
 from felixresp.commands.keys import (
     bitfields,
     bits,
@@ -105,6 +107,8 @@ _ROWS = (
     *xdoctor.ROWS,
     *xfind.ROWS,
     *xgroup.ROWS,
+    *key_listing.ROWS,
+    *key_rules.ROWS,
     *xgroup_reports.ROWS,
     *xinfo.ROWS,
     *xjob.ROWS,

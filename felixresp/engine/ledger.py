@@ -89,7 +89,7 @@ class Ledger:
         # one step reads into them.
         self.lookahead_bytes = self.lookahead_groups = 0
         self.lookahead_slice = 500
-        self.window_bytes = 0  # The part of lookahead_bytes that rates take.
+        self.exempt_bytes = 0  # Of lookahead_bytes: for rates and paused keys.
         self._rank = 0
         self.next_number = 1  # Shared by values and groups; never reused.
         # Incremented at each snapshot and each minute. A value with an older epoch has

@@ -22,6 +22,7 @@ LABELS: Mapping[str, str] = {
     "runs": "Active",
     "idle": "Idle",
 }
+PAUSED_KEYS = "Paused keys"
 PARTLY_PAUSED = "Partly paused"
 RUN_TWICE = "Jobs run twice"
 OLD_LETTERS = "Dead letters"

@@ -42,6 +42,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.lookahead import run_due
 from felixresp.engine.groups.lanes.reports import (
     count_lanes,
+    is_key_paused,
     key_and_blocker,
     last_delivered,
     shown_cursor,
@@ -237,6 +238,7 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"chosen-settings", chosen_settings(group)),
         (b"measured", measured(ctx, group)),
         (b"history-length", _history_length(ctx, group.stream.key)),
+        (b"key-rules", len(admin.key_rules(group, ctx.now_ms).split())),
     ]
     return Map(tuple(pairs))
 
@@ -380,6 +382,7 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
         (b"renewed", int(found.is_renewed)),
         (b"died-together", death.jobs),
         (b"advised-backoff", advised_backoff(group, death)),
+        (b"key-paused", int(is_key_paused(group, key))),
     ]
 
 

@@ -14,6 +14,7 @@ from felixresp.config import SETTINGS, InvalidSetting, Setting
 from felixresp.engine.groups import admin
 from felixresp.engine.groups.dlq.rule import RULE
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.key_rules import KEY_RULES, is_valid
 from felixresp.engine.groups.modes import AUTO, LEASE, initial_settings, settings_for
 from felixresp.engine.groups.stats.measurements import old_claims
 from felixresp.protocol.reply import OK, Map, Reply
@@ -32,6 +33,7 @@ _LEASE_LIMITS = (
     "max-in-flight",
     "max-acked-ahead-ranges",
 )
+_NO_RULES = b"must be a reply of XGROUP KEYS key group RULES"
 _MODE_NOT_RESET = (
     b"cannot be reset: use XGROUP CONFIG SET key group mode redis, or mode lease"
 )
@@ -71,6 +73,11 @@ def _parsed(args: Args) -> dict[str, str]:
     while args:
         arg, value = args.bytes(), args.bytes()
         name = _name_in(arg)
+        if name == KEY_RULES:
+            values[name] = value.decode("latin-1")
+            if not is_valid(values[name]):
+                raise _bad_group_setting(arg, _NO_RULES)
+            continue
         setting = _SETTINGS.get(name)
         if setting is None:
             raise _unknown_group_setting(arg)
@@ -84,7 +91,7 @@ def _to_reset(group: Group, arg: bytes) -> str:
     name = _name_in(arg)
     if name == "mode":
         raise _bad_group_setting(arg, _MODE_NOT_RESET)
-    if name not in _SETTINGS and name not in group.own_settings:
+    if name not in (*_SETTINGS, *group.own_settings, KEY_RULES):
         raise _unknown_group_setting(arg)
     return name
 

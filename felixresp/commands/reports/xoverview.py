@@ -74,6 +74,7 @@ _ONE_SHARD = b"ERR BYQUEUE needs all shards: send it to the plain port, outside 
 
 _KEYS = 100  # Keys per scan step, which costs as much as ten groups.
 _PACKED_MAX = 1000  # A short list is measured by counting its elements.
+_PAUSED_KEYS = 10  # Counting the jobs of so many costs as much as one group.
 _LOOKS = 50  # Looking at this many consumers or retries costs as much as a group.
 _LOADS_MAX = 20  # Most entries that one call reads from disk.
 # Released fields keep their positions, so these come last.
@@ -358,6 +359,8 @@ class _Overview:
             if group.exists and user and user.may_see(_NAME, stream.key, group.name):
                 status = GroupStatus(group, self._now_ms, self._ahead_ms)
                 row.add(status)
+                if status.paused_keys.keys:
+                    yield status.paused_keys.keys // _PAUSED_KEYS
                 if hour:
                     row.add_hour(group.ledger.rates.hour(group.number))
                 if in_full:
@@ -394,7 +397,7 @@ class _Overview:
             row.state, row.needs_attention, row.backlog, row.held_up, row.in_progress,
             row.retrying, row.dead_letters, row.added_rate, row.finished_rate,
             age_ms(row.oldest_ms, self._now_ms), row.routine_retries,
-            long_delay(row.first_wait_ms, row.overdue_run_ms),
+            long_delay(row.first_wait_ms, row.overdue_run_ms), row.paused_keys,
         )  # fmt: skip
         if options.figures:
             if len(self._figures) == STREAMS_MAX:

@@ -16,10 +16,11 @@ from felixresp.engine.groups.stats.overview import (
     GroupStatus,
     other_limits,
 )
+from felixresp.engine.groups.stats.paused_keys import PausedKeys
 from felixresp.engine.groups.stats.suspects import some_suspects
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS
-from felixresp.protocol.reply import Reply
+from felixresp.protocol.reply import Map, Reply
 
 _Pair = tuple[bytes, Reply]
 
@@ -68,6 +69,8 @@ def group_row(ctx: Context, status: GroupStatus, now_ms: int) -> Iterator[_Pair]
     yield b"died-together", death.jobs
     yield b"advised-backoff", advised_backoff(group, death)
     yield from _delays(status, now_ms)
+    yield b"has-keys", int(bool(settings.group_key_field))
+    yield from _paused_keys(status.paused_keys)
 
 
 def _delays(status: GroupStatus, now_ms: int) -> Iterator[_Pair]:
@@ -75,7 +78,7 @@ def _delays(status: GroupStatus, now_ms: int) -> Iterator[_Pair]:
     group, takes_ms = status.group, 0
     if status.first_wait_ms:
         since_ms = now_ms - status.first_wait_ms
-        takes_ms = backlog_ms(group, status.waiting, since_ms, now_ms)
+        takes_ms = backlog_ms(group, status.unpaused, since_ms, now_ms)
     yield b"first-wait", status.first_wait_ms
     yield b"overdue-run", status.overdue_run_ms
     yield b"backlog-time", takes_ms
@@ -85,6 +88,15 @@ def _delays(status: GroupStatus, now_ms: int) -> Iterator[_Pair]:
     yield b"keys-blocked-by", keys_blocked_by(group)
     yield b"lapsed", group.activity.lapsed
     yield b"has-suspects", int(bool(some_suspects(group)))
+
+
+def _paused_keys(paused: PausedKeys) -> Iterator[_Pair]:
+    largest = [Map(((b"key", key), (b"jobs", jobs))) for key, jobs in paused.largest]
+    yield b"paused-keys", paused.keys
+    yield b"paused-jobs", paused.jobs
+    yield b"paused-waiting", paused.waiting
+    yield b"paused-retrying", paused.retrying
+    yield b"largest-paused", largest
 
 
 def age_ms(since_ms: int, now_ms: int) -> int:

@@ -37,6 +37,7 @@ class Figures(NamedTuple):
     # A shard of 0.8.0 or earlier does not send these.
     routine_retries: float = 0  # Of those retrying: the ones that need no attention.
     long_delay: float = 0
+    paused_keys: float = 0
 
     def plus(self, other: Figures) -> Figures:
         sums = (a + b for a, b in zip(self[1:], other[1:], strict=True))
@@ -115,7 +116,7 @@ class Queues:
         self, state: bytes, sort: bytes, page: range, worst_count: int, *, slow: bool
     ) -> Generator[int, None, Ranking]:
         """Yields the cost of each step. With ``slow``, the worst include the queues
-        in which a job has waited or run for too long."""
+        in which a job has waited or run for too long, or a key is paused."""
         listed, worst = TopK[None](page.stop), TopK[None](worst_count)
         states = Counter[bytes]()
         for name, summed in self._figures.items():
@@ -126,9 +127,11 @@ class Queues:
             if not state or state in filters:
                 listed.add(ORDERS[sort](row), name, None)
             delay = row.long_delay if slow and not row.needs_attention else 0
-            if row.needs_attention or row.dead_letters or delay:
+            has_paused = slow and row.paused_keys > 0
+            if row.needs_attention or row.dead_letters or delay or has_paused:
                 harmed = harm(row.dead_letters, row.retrying, row.held_up)
-                order = not row.needs_attention, -delay, -harmed, row.state
+                is_old_news = not (row.needs_attention or has_paused)
+                order = not row.needs_attention, -delay, is_old_news, -harmed, row.state
                 worst.add(order, name, None)
             yield 1
             yield from listed.compact()

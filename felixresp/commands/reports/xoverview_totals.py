@@ -34,6 +34,7 @@ class StreamRow:
         "needs_attention",
         "oldest_ms",
         "overdue_run_ms",
+        "paused_keys",
         "retrying",
         "routine_retries",
         "state",
@@ -49,7 +50,9 @@ class StreamRow:
         self.state, self.needs_attention = State.IDLE, False
         self.waiting = self.in_progress = self.dead_letters = self.group_count = 0
         self.retrying = self.held_up = self.first_wait_ms = self.overdue_run_ms = 0
-        self.routine_retries = 0  # Of ``retrying``: in groups with a failing-ms of 0.
+        # Of ``retrying``: of paused keys, and in groups with a failing-ms of 0.
+        self.routine_retries = 0
+        self.paused_keys = 0
         self.oldest_ms, self.finished_rate = 0, 0.0
         self.groups: list[GroupStatus] = []
         self.holds: list[Hold | None] = []
@@ -71,11 +74,14 @@ class StreamRow:
         self.needs_attention |= group.needs_attention
         self.waiting = max(self.waiting, group.waiting)
         if group.waiting and holds_up(group.name.decode()):
-            self.held_up = max(self.held_up, group.waiting)
+            self.held_up = max(self.held_up, group.waiting - group.paused_keys.waiting)
         self.in_progress += group.in_progress
         self.retrying += group.delayed
-        if not group.group.settings.group_failing_ms:
+        if group.group.settings.group_failing_ms:
+            self.routine_retries += group.paused_keys.retrying
+        else:
             self.routine_retries += group.delayed
+        self.paused_keys += group.paused_keys.keys
         self.first_wait_ms = max(self.first_wait_ms, group.first_wait_ms)
         self.overdue_run_ms = max(self.overdue_run_ms, group.overdue_run_ms)
         self.dead_letters += group.dead_letters

@@ -16,6 +16,7 @@ from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.dlq.limit import plan_sweep
 from felixresp.engine.groups.dlq.rule import RULE
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.key_rules import KEY_RULES
 from felixresp.engine.groups.lanes.reports import held_back_by, shown_entries_read
 from felixresp.engine.groups.lapses import expire
 from felixresp.engine.groups.modes import (
@@ -67,8 +68,10 @@ def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
     """
     own = dict(group.own_settings)
     for name, text in settings.items():
-        if (name, text) == (RULE, AUTO):
+        if (name, text) in ((RULE, AUTO), (KEY_RULES, "")):
             own.pop(name, None)
+        elif name == KEY_RULES:
+            own[name] = text
         else:
             own[name] = str(SETTINGS[f"group-{name}"].parse(text))
     _change_settings(group, own, settings, now_ms)
@@ -117,6 +120,23 @@ def pause(group: Group, now_ms: int, *, paused: bool) -> None:
         _record(group, own, now_ms, learned_ms, paused=paused)
         group.paused_ms = now_ms if paused else 0
         group.activity.resumed_ms = 0 if paused else now_ms
+
+
+def set_key_rules(group: Group, text: str, now_ms: int) -> None:
+    """Like configure(), without its pass over the consumers: workers do this often."""
+    own = group.own_settings | {KEY_RULES: text}
+    if not text:
+        del own[KEY_RULES]
+    _record(group, own, now_ms, group.learned_visibility_ms, paused=group.paused)
+
+
+def key_rules(group: Group, now_ms: int) -> bytes:
+    """Return the rules in force, or the stored ones if the group has no keys now."""
+    limits = group.limits
+    if limits is None or not limits.key_field:
+        return group.own_settings.get(KEY_RULES, "").encode(errors="surrogateescape")
+    limits.tick(now_ms)
+    return limits.rules.text().encode()
 
 
 def _record(

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from felixresp.config import InvalidSetting, Settings, Value
+from felixresp.engine.groups.lanes.key_rules import KEY_RULES
 
 _NO_LIMIT: Final = 2**62 - 1  # The largest int that mypyc keeps unboxed.
 _COPIES_MAX: Final = 1000
@@ -81,6 +82,8 @@ def settings_for(server: Settings, own: Mapping[str, str], mode: Mode) -> Settin
     """
     if own.get("backoff") == AUTO:
         own = {name: text for name, text in own.items() if name != "backoff"}
+    if KEY_RULES in own:
+        own = {name: text for name, text in own.items() if name != KEY_RULES}
     if not own and not mode.lifted:
         return server
     cache_key = mode.name, *own.items()

@@ -177,7 +177,7 @@ def test_the_windows_of_very_many_keys_stop_nobody_and_are_freed() -> None:
     jobs.wait(3_600_000)
     assert len(jobs.poll(100, "NOACK")) == 50
     jobs.wait(3_600_000)
-    assert (ledger.lookahead_bytes, ledger.window_bytes) == (0, 0)
+    assert (ledger.lookahead_bytes, ledger.exempt_bytes) == (0, 0)
 
 
 def crowded() -> Jobs:

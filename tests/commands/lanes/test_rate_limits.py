@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from felixresp.engine.groups.lanes.key_rules import KeyRules
 from felixresp.engine.groups.lanes.rate_limits import KeyRate, Rate
 from felixresp.engine.groups.poll import has_nothing
 
@@ -69,7 +70,7 @@ def test_each_key_has_its_own_rate_which_outlives_a_seek() -> None:
 
 @pytest.mark.parametrize("count", [3, 64, 65, 1000])
 def test_a_key_gets_about_its_rate_and_never_more_in_bounded_memory(count) -> None:
-    rng, rate, started, held = Random(count), KeyRate(), [], []
+    rng, rate, started, held = Random(count), KeyRate(KeyRules()), [], []
     rate.configure(f"{count} 6400")
     for now_ms in range(0, 64_000, 5):
         while rate.next_ms <= now_ms:

@@ -142,7 +142,10 @@ class Choice:
         position: int = queue.items[queue.at + 1]
         queue.at += 2
         if queue.at == len(queue.items):
-            lane.queues.pop()
+            if queue.tail is None:
+                lane.queues.pop()
+            else:
+                queue.tail.unpack()
         bit = 1 << position
         if mask.bits & bit:
             step.is_given = True

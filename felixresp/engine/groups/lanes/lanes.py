@@ -3,7 +3,8 @@
 A lane is open if its key is within its limits. Each open lane with work stands in the
 ring of its rank: the highest priority of its new and owed entries. A lane refers to a
 new entry by mask and position, so choosing reads no node. Such a reference is a hint:
-the entry waits only while its bit is set.
+the entry waits only while its bit is set. A paused lane is in no ring, and keeps its
+new entries as packed.py says.
 """
 
 from __future__ import annotations
@@ -14,6 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.lanes.fields import PRIORITY_MAX
+from felixresp.engine.groups.lanes.key_rules import KeyRules
+from felixresp.engine.groups.lanes.packed import ENTRY_BYTES, QUEUE_BYTES, PackedTail
 from felixresp.engine.groups.lanes.passed_over import Mask
 from felixresp.engine.groups.lanes.rate_limits import KeyRate
 from felixresp.engine.groups.lanes.retry_waits import RetryWaits
@@ -25,9 +28,6 @@ if TYPE_CHECKING:
     from felixresp.engine.ledger import Ledger
 
 
-# Memory for a waiting entry, and for a queue with its lane and key.
-ENTRY_BYTES: Final = 28
-QUEUE_BYTES: Final = 520
 _ID_BITS: Final = 128
 _FREED_MAX: Final = 2000  # Lanes freed in one step.
 _SAMPLE: Final = 32  # Lanes that available() looks at.
@@ -47,35 +47,51 @@ class Ring:
 class Queue:
     """The new entries of one key and priority, ascending.
 
-    ``items`` has a mask and a position for each. Those before ``at`` have left.
+    ``items`` has a mask and a position for each. Those before ``at`` have left. The
+    queue of a paused lane may have only a ``tail``.
     """
 
-    __slots__ = ("at", "items", "ring")
+    __slots__ = ("at", "items", "ring", "tail")
 
     def __init__(self, ring: Ring) -> None:
         self.ring = ring
         self.items: list[Any] = []
         self.at = 0
+        self.tail: PackedTail | None = None
 
 
 class Lane:
     """The entries of one key. The empty key is that of entries without one."""
 
     __slots__ = (
-        "after", "before", "in_flight", "is_blocked", "key", "owed", "queues", "ring",
-        "started",
+        "after", "before", "in_flight", "in_flight_max", "is_blocked", "is_paused",
+        "key", "owed", "queues", "ring", "started",
     )  # fmt: skip
 
-    def __init__(self, key: bytes) -> None:
+    def __init__(self, key: bytes, in_flight_max: int) -> None:
         self.key = key
+        self.in_flight_max = in_flight_max
+        self.is_paused = False
         self.queues: list[Queue] = []  # By ascending priority; none is empty.
         self.owed: SortedIDs | None = None  # By Lanes._sort_key(); never empty.
         self.started = 0  # Those of them that are in Lanes.started.
         self.in_flight = 0  # Claimed, delayed or suspended.
-        self.is_blocked = False  # It has work, but is not open.
+        self.is_blocked = False  # It has work, and is at a limit.
         self.ring: Ring | None = None
         self.before: Lane | None = None
         self.after: Lane | None = None
+
+    def count_new(self) -> int:
+        """Count its new entries, with the stale hints."""
+        count = 0
+        for queue in self.queues:
+            count += len(queue.items) - queue.at >> 1
+            if queue.tail is not None:
+                count += queue.tail.count
+        return count
+
+    def count_owed(self) -> int:
+        return 0 if self.owed is None else self.owed.count
 
     def owed_priority(self) -> int:
         """The highest priority of its owed entries."""
@@ -97,13 +113,15 @@ class Lanes:
 
     __slots__ = (
         "_by_rank", "_sweep_end", "_sweep_queues", "_unswept", "blocked", "by_key",
-        "flying", "hints", "in_flight_max", "key_rate", "owing", "priorities", "queues",
-        "ready", "retry_waits", "rings", "started", "unknown",
+        "flying", "hints", "in_flight_max", "key_rate", "owing", "packed",
+        "packed_bytes", "paused_adds", "paused_bytes", "priorities", "queues", "ready",
+        "retry_waits", "rings", "rules", "started", "tails", "to_pack", "unknown",
     )  # fmt: skip
 
-    def __init__(self, in_flight_max: int, key_rate: KeyRate) -> None:
+    def __init__(self, in_flight_max: int, key_rate: KeyRate, rules: KeyRules) -> None:
         self.in_flight_max = in_flight_max or NEVER
         self.key_rate = key_rate
+        self.rules = rules
         self.by_key: dict[bytes, Lane] = {}
         self.rings: list[Ring] = []  # Highest first.
         self._by_rank: dict[int, Ring] = {}
@@ -115,9 +133,14 @@ class Lanes:
         # Owed entries that have had an attempt, and whose key is in strict order. They
         # keep the key: none of its new entries overtakes them.
         self.started: set[EntryID] = set()
-        self.retry_waits: RetryWaits | None = None  # None until a key has had a retry.
-        self.ready = self.blocked = 0  # Lanes with work that are open, and the others.
+        self.retry_waits: RetryWaits | None = None  # None until a retry or a pause.
+        self.ready = self.blocked = 0  # Lanes with work that are open, and at a limit.
         self.hints = self.queues = 0
+        self.tails: set[PackedTail] = set()
+        self.to_pack: list[Lane] = []  # Paused lanes that may still have hints.
+        self.packed = self.packed_bytes = 0  # The entries of the tails, and their size.
+        self.paused_bytes = 0  # The size of the paused queues that have a tail.
+        self.paused_adds = 0  # Entries ever added to paused lanes.
         # What a sweep has left: lanes, the last one's queues, the last one's items.
         self._unswept: list[Lane] = []
         self._sweep_queues: list[Queue] = []
@@ -125,20 +148,27 @@ class Lanes:
 
     @property
     def memory_bytes(self) -> int:
-        """The memory for new entries. That for pending ones has their limits."""
-        return ENTRY_BYTES * self.hints + QUEUE_BYTES * self.queues
+        """The memory for new entries that are not paused. That for pending ones has
+        their limits."""
+        size = ENTRY_BYTES * self.hints + QUEUE_BYTES * self.queues
+        return size + self.packed_bytes - self.paused_bytes
 
     def lane(self, key: bytes) -> Lane:
         lane = self.by_key.get(key)
         if lane is None:
-            lane = self.by_key[key] = Lane(key)
+            lane = self.by_key[key] = Lane(key, self.in_flight_max)
+            if self.rules.by_key:
+                self._take_rule(lane)
         return lane
+
+    def of_pending(self, id_: EntryID) -> Lane | None:
+        return self.flying.get(id_) or self.owing.get(id_)
 
     def allowance(self, lane: Lane) -> int:
         """How many more entries the lane's limits let go."""
         if not lane.key:
             return NEVER
-        left = self.in_flight_max - lane.in_flight
+        left = lane.in_flight_max - lane.in_flight
         return (
             min(left, self.key_rate.capacity(lane.key)) if self.key_rate.count else left
         )
@@ -149,13 +179,42 @@ class Lanes:
         for ring in self.rings:
             lane = ring.first
             while lane is not None and seen < _SAMPLE:
-                work = 0 if lane.owed is None else lane.owed.count
-                for queue in lane.queues:
-                    work += len(queue.items) - queue.at >> 1
+                work = lane.count_owed() + lane.count_new()
                 entries += min(work, self.allowance(lane))
                 seen += 1
                 lane = lane.after
         return entries * self.ready // max(seen, 1)
+
+    # --- rules of single keys
+
+    def _take_rule(self, lane: Lane) -> None:
+        rule = self.rules.by_key.get(lane.key)
+        own_max = 0 if rule is None else rule.in_flight
+        lane.in_flight_max = own_max or self.in_flight_max
+        lane.is_paused = lane.key in self.rules.paused
+
+    def follow_rule(self, group: Group, lane: Lane, now_ms: int) -> None:
+        """Apply the key's changed rule to its lane."""
+        was_paused, was_strict = lane.is_paused, lane.in_flight_max == 1
+        tails = [queue.tail for queue in lane.queues if queue.tail is not None]
+        for tail in tails:
+            tail.count_memory(-1)
+        self._take_rule(lane)
+        for tail in tails:
+            tail.count_memory(1)
+        if lane.owed is not None and was_strict != (lane.in_flight_max == 1):
+            for sort_key in list(lane.owed.ids_from(0)):  # That renews ``started``.
+                self.remove_owed(lane, sort_key & MAX_ID)
+                self.add_owed(group, lane, sort_key & MAX_ID)
+        if lane.is_paused and not was_paused:
+            self.to_pack.append(lane)
+            self._waits().began_ms.setdefault(lane, now_ms)
+        elif was_paused and not lane.is_paused:
+            for queue in lane.queues:
+                self.refill_or_drop(lane, queue)
+            self._waits().began_ms.setdefault(lane, 0)  # It was paused from the start.
+        self.place(lane)
+        self._end_wait(lane, now_ms, group.ledger.wall_ahead_ms)
 
     # --- rings
 
@@ -163,7 +222,7 @@ class Lanes:
         """Put the lane in the ring of its rank, at the back, unless it is there."""
         ring: Ring | None = None
         is_blocked = False
-        if lane.queues or lane.owed is not None:
+        if (lane.queues or lane.owed is not None) and not lane.is_paused:
             is_blocked = self.allowance(lane) <= 0
             if not is_blocked:
                 ring = self._ring_for(lane)
@@ -239,9 +298,25 @@ class Lanes:
             queues.insert(at, queue)
             self.queues += 1
             self.place(lane)
+        if lane.is_paused or queue.tail is not None:
+            (queue.tail or PackedTail(self, lane, queue)).add(mask, position)
+            self.paused_adds += lane.is_paused
+            return
         queue.items.append(mask)
         queue.items.append(position)
         self.hints += 1
+
+    def refill_or_drop(self, lane: Lane, queue: Queue) -> None:
+        """Give a queue without hints some from its tail, or drop it if it has none."""
+        if queue.at < len(queue.items):
+            return
+        if queue.tail is None:
+            lane.queues.remove(queue)
+            self.queues -= 1
+            self.place(lane)
+            self.drop_if_unused(lane)
+        elif not lane.is_paused:
+            queue.tail.unpack()
 
     def _ring(self, rank: int) -> Ring:
         ring = self._by_rank.get(rank)
@@ -280,22 +355,28 @@ class Lanes:
 
     def note_end(self, group: Group, lane: Lane) -> None:
         """Note that a pending entry has left the lane."""
-        if self.retry_waits is not None and not self._is_taken(lane):
-            ledger = group.ledger
-            self.retry_waits.end(lane, ledger.now_ms, ledger.wall_ahead_ms)
+        if self.retry_waits is not None:
+            self._end_wait(lane, group.ledger.now_ms, group.ledger.wall_ahead_ms)
         self.drop_if_unused(lane)
+
+    def _end_wait(self, lane: Lane, now_ms: int, ahead_ms: int) -> None:
+        if not (self.retry_waits is None or lane.is_paused or self._is_taken(lane)):
+            self.retry_waits.end(lane, now_ms, ahead_ms)
+
+    def _waits(self) -> RetryWaits:
+        if self.retry_waits is None:
+            self.retry_waits = RetryWaits()
+        return self.retry_waits
 
     def _note_retry(self, group: Group, lane: Lane, id_: EntryID) -> None:
         """Note it if the lane's new entries wait for one that has run before."""
         if lane.key and self._is_taken(lane) and id_ in group.histories:
-            if self.retry_waits is None:
-                self.retry_waits = RetryWaits()
             began_ms = group.tally(id_).first_ms or group.ledger.now_ms
-            self.retry_waits.began_ms.setdefault(lane, began_ms)
+            self._waits().began_ms.setdefault(lane, began_ms)
 
     def _is_taken(self, lane: Lane) -> bool:
         """Whether pending entries use all that key-max-in-flight allows."""
-        return lane.in_flight + lane.started >= self.in_flight_max
+        return lane.in_flight + lane.started >= lane.in_flight_max
 
     def hold(self, group: Group, lane: Lane, id_: EntryID) -> None:
         """Count a pending entry for its lane. ``priorities`` must be up to date."""
@@ -313,7 +394,7 @@ class Lanes:
         lane.owed.add(self._sort_key(id_))
         self.owing[id_] = lane
         self._ring(self.priorities.get(id_, 0))
-        if lane.key and self.in_flight_max == 1 and group.has_started(id_):
+        if lane.key and lane.in_flight_max == 1 and group.has_started(id_):
             self.started.add(id_)
             lane.started += 1
 
@@ -371,11 +452,7 @@ class Lanes:
             return
         self.hints -= end - start - len(kept) >> 1
         items[start:end] = kept
-        if len(items) == queue.at:
-            lane.queues.remove(queue)
-            self.queues -= 1
-            self.place(lane)
-            self.drop_if_unused(lane)
+        self.refill_or_drop(lane, queue)
 
 
 class DroppedLanes:
@@ -389,6 +466,8 @@ class DroppedLanes:
         self._ledger = ledger
         self.exists = True
         self.sweep_ms = 0
+        while lanes.tails:  # At once: new lanes use the same masks.
+            lanes.tails.pop().detach()
 
     def free_some(self, now_ms: int) -> None:
         lanes = self._lanes

@@ -1,8 +1,8 @@
 """What decides when a group's entries go out: lanes, rates, the breaker, an age limit.
 
-Only a group with one of these settings has such limits. Only the rates' windows are
-stored. The lanes are built by lookahead.py, and planning.py applies the limits to a
-poll.
+Only a group with one of these settings has such limits. Only the rates' windows and
+the keys' rules are stored. The lanes are built by lookahead.py, and planning.py applies
+the limits to a poll.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final
 from felixresp.config import Settings
 from felixresp.engine.changes import Charged, Refunded
 from felixresp.engine.due import NEVER
-from felixresp.engine.groups.lanes.lanes import DroppedLanes, Lanes
+from felixresp.engine.groups.lanes.key_rules import KEY_RULES, KeyRules
+from felixresp.engine.groups.lanes.lanes import DroppedLanes, Lane, Lanes
 from felixresp.engine.groups.lanes.rate_limits import Breaker, KeyRate, Rate, RateLimit
 from felixresp.engine.groups.lanes.windows import WHOLE_GROUP
 from felixresp.engine.groups.stats.limit_warnings import warn_lookahead
@@ -44,10 +45,10 @@ class DeliveryLimits:
     """One group's lanes and limits. ``lanes`` is None until they are first needed."""
 
     __slots__ = (
-        "_charged_ms", "_lane_bytes", "_rates", "_shape", "_window_bytes", "added",
+        "_charged_ms", "_exempt_bytes", "_lane_bytes", "_rates", "_shape", "added",
         "aged_until", "breaker", "breaker_before", "expired", "group", "has_lanes",
         "key_field", "key_rate", "lanes", "limited_ms", "now_ms", "prepared_for",
-        "priority_field", "rate",
+        "priority_field", "rate", "rules",
     )  # fmt: skip
 
     def __init__(self, group: Group) -> None:
@@ -57,7 +58,8 @@ class DeliveryLimits:
         self.lanes: Lanes | None = None
         self._shape = ("", "", 0, "")  # The settings that the lanes were built for.
         self.rate = Rate()
-        self.key_rate = KeyRate()
+        self.rules = KeyRules()
+        self.key_rate = KeyRate(self.rules)
         self.breaker = Breaker()
         # The last command that changed the breaker, and its failures and state before.
         self.breaker_before = -1, 0, False
@@ -71,7 +73,7 @@ class DeliveryLimits:
         # Pending entries that a poll handed out as too old. The breaker ignores them.
         self.expired: set[EntryID] = set()
         self.prepared_for = -1  # The command whose poll has read ahead.
-        self._lane_bytes = self._window_bytes = 0  # As counted in the ledger.
+        self._lane_bytes = self._exempt_bytes = 0  # As counted in the ledger.
 
     def configure(self, settings: Settings) -> None:
         key, priority = settings.group_key_field, settings.group_priority_field
@@ -87,6 +89,15 @@ class DeliveryLimits:
         if shape != self._shape:
             self._shape = shape
             self.drop_lanes()
+        text = self.group.own_settings.get(KEY_RULES, "") if key else ""
+        self._follow_rules(self.rules.load(text))
+
+    def _follow_rules(self, keys: list[bytes]) -> None:
+        lanes = self.lanes
+        if lanes is not None:
+            for key in keys:
+                if (lane := lanes.by_key.get(key)) is not None:
+                    lanes.follow_rule(self.group, lane, self.now_ms)
 
     def _configure_rates(self, rate: str, key_rate: str) -> None:
         """Set the rates. Only one that is turned off loses its windows."""
@@ -110,9 +121,12 @@ class DeliveryLimits:
 
     # --- lanes and their memory
 
+    def lane_of(self, key: bytes) -> Lane | None:
+        return None if self.lanes is None else self.lanes.by_key.get(key)
+
     def build_lanes(self) -> Lanes:
         group = self.group
-        lanes = Lanes(group.settings.group_key_max_in_flight, self.key_rate)
+        lanes = Lanes(group.settings.group_key_max_in_flight, self.key_rate, self.rules)
         lanes.unknown.extend(group.pending)
         group.passed_over.rewind()
         group.ledger.lookahead_groups += 1
@@ -131,24 +145,25 @@ class DeliveryLimits:
         """Return the memory of the lanes and of their rates' windows, and update the
         server's totals."""
         lanes, ledger = self.lanes, self.group.ledger
-        size = windows = 0
+        size = exempt = 0
         if lanes is not None:
             size = lanes.memory_bytes
             windows = self.key_rate.memory_bytes + self.rate.memory_bytes
-        ledger.lookahead_bytes += size + windows - self._lane_bytes - self._window_bytes
-        ledger.window_bytes += windows - self._window_bytes
-        self._lane_bytes, self._window_bytes = size, windows
-        return size + windows
+            exempt = windows + lanes.paused_bytes
+        ledger.lookahead_bytes += size + exempt - self._lane_bytes - self._exempt_bytes
+        ledger.exempt_bytes += exempt - self._exempt_bytes
+        self._lane_bytes, self._exempt_bytes = size, exempt
+        return size + exempt
 
     def free_bytes(self, lanes: Lanes) -> int:
         """The memory that the lanes may still take.
 
-        The last quarter of the server's is for groups below an equal share. Windows do
-        not count: only time shrinks them, so the group would stop for that long.
+        The last quarter of the server's is for groups below an equal share. Windows and
+        paused keys do not count: no poll shrinks them, so the group would stop.
         """
         self.count_memory()
         size, ledger = lanes.memory_bytes, self.group.ledger
-        total = ledger.lookahead_bytes - ledger.window_bytes
+        total = ledger.lookahead_bytes - ledger.exempt_bytes
         total_max = ledger.settings.lookahead_max_bytes
         share = total_max // ledger.lookahead_groups
         shared = max(total_max // 4 * 3 - total, min(share - size, total_max - total))
@@ -170,12 +185,16 @@ class DeliveryLimits:
         masked = over.count if self.lanes is None else over.unseen
         return masked + group.stream.length - group.passed
 
+    def count_stale(self, lanes: Lanes) -> int:
+        """Count the hints whose entries are no longer new."""
+        over = self.group.passed_over
+        return lanes.hints + lanes.packed - over.count + over.unseen
+
     def needs_sweep(self, lanes: Lanes) -> bool:
         """Whether dropping the stale hints is worth a pass over all lanes."""
         if lanes.is_sweeping:
             return True
-        over = self.group.passed_over
-        stale = lanes.hints - over.count + over.unseen
+        stale = self.count_stale(lanes)
         if stale <= 0:
             return False
         size = lanes.hints + len(lanes.by_key)
@@ -187,7 +206,7 @@ class DeliveryLimits:
         lanes = self.lanes
         if lanes is None:
             return self.has_lanes and self.group.resident
-        if lanes.unknown or self.needs_sweep(lanes):
+        if lanes.unknown or lanes.to_pack or self.needs_sweep(lanes):
             return True
         return self.unseen > 0 and self.free_bytes(lanes) > 0
 
@@ -276,8 +295,12 @@ class DeliveryLimits:
     # --- time
 
     def tick(self, now_ms: int) -> None:
-        """Let past hand-outs leave the rates' windows, which opens lanes."""
+        """End timed pauses, and let past hand-outs leave the rates' windows. Both open
+        lanes."""
         self.now_ms = max(self.now_ms, now_ms)
+        if self.rules.paused and self._resume_ms() <= now_ms:
+            wall_ms = now_ms + self.group.ledger.wall_ahead_ms
+            self._follow_rules(self.rules.end_pauses(wall_ms))
         if self.rate.count:
             self.rate.tick(now_ms)
         key_rate, lanes = self.key_rate, self.lanes
@@ -289,6 +312,11 @@ class DeliveryLimits:
             if lanes is not None and (lane := lanes.by_key.get(key)) is not None:
                 lanes.place(lane)
 
+    def _resume_ms(self) -> int:
+        """When the next timed pause ends."""
+        wall_ms = self.rules.next_ms
+        return NEVER if wall_ms == NEVER else wall_ms - self.group.ledger.wall_ahead_ms
+
     def capacity(self) -> int:
         """How many entries the rate and the breaker let go."""
         return min(self.rate.capacity, self.breaker.capacity(self.now_ms))
@@ -298,19 +326,33 @@ class DeliveryLimits:
         if self.rate.count:
             self.group.touch()
             self.rate.charge(count, self.now_ms)
-            self.journal_charge(self.rate, [WHOLE_GROUP], count)
+            self._journal(self.rate, [WHOLE_GROUP], count, self.rate.slot_ms)
         if self.breaker.is_open:
             self.breaker.since_ms = self.now_ms
             self.breaker.probe = 0  # Until note_claims(); NOACK has none.
         if self.waits_for_keys() or not self.rate.capacity:
             self.limited_ms = self.now_ms
 
-    def journal_charge(self, limit: RateLimit, keys: list[bytes], count: int) -> None:
+    def journal_key_charges(self, keys: list[bytes]) -> None:
+        """Record a hand-out for each key. A key's own rate may have other slots."""
+        rate = self.key_rate
+        if not self.rules.by_key:
+            self._journal(rate, keys, 1, rate.slot_ms)
+            return
+        by_slot: dict[int, list[bytes]] = {}
+        for key in keys:
+            by_slot.setdefault(rate.slot_ms_of(key), []).append(key)
+        for slot_ms, alike in by_slot.items():
+            self._journal(rate, alike, 1, slot_ms)
+
+    def _journal(
+        self, limit: RateLimit, keys: list[bytes], count: int, slot_ms: int
+    ) -> None:
         """Record that each of the keys was just charged so many hand-outs."""
         if keys:
             group = self.group
             group.ledger.changes.append(
-                Charged(group, keys, count, self.now_ms, limit.window_ms, limit.slot_ms)
+                Charged(group, keys, count, self.now_ms, limit.window_ms, slot_ms)
             )
 
     def note_claims(self, owed: list[EntryID], new: list[EntryID]) -> None:
@@ -351,7 +393,7 @@ class DeliveryLimits:
         may get something."""
         group, due_ms = self.group, self.key_rate.last_ms
         if group.starved:
-            due_ms = self.key_rate.next_ms
+            due_ms = min(self.key_rate.next_ms, self._resume_ms())
             if not self.rate.capacity:
                 due_ms = min(due_ms, self.rate.next_ms)
             if not self.breaker.capacity(self.now_ms):

@@ -15,8 +15,9 @@ from felixresp.engine.groups.applying import apply_read_ahead
 from felixresp.engine.groups.cancelling import kept_key
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import key_of, priority_of
-from felixresp.engine.groups.lanes.lanes import ENTRY_BYTES, QUEUE_BYTES, Lanes
+from felixresp.engine.groups.lanes.lanes import Lanes
 from felixresp.engine.groups.lanes.limits import SLICES_MAX, DeliveryLimits
+from felixresp.engine.groups.lanes.packed import ENTRY_BYTES, QUEUE_BYTES, pack_some
 from felixresp.engine.groups.lanes.passed_over import Bits
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import evicted_nodes, need
@@ -51,6 +52,8 @@ def read_ahead(limits: DeliveryLimits) -> Lanes:
     stream, size = group.stream, group.ledger.lookahead_slice
     lanes = limits.lanes or limits.build_lanes()
     left = size + min(max(stream.entries_added - limits.added, 0), SLICES_MAX * size)
+    if lanes.to_pack:
+        pack_some(lanes, SLICES_MAX * size)
     if limits.needs_sweep(lanes):
         lanes.sweep(SLICES_MAX * size)
     # All nodes are asked for before the first step, so that a second try does the same.
@@ -68,7 +71,9 @@ def read_ahead(limits: DeliveryLimits) -> Lanes:
         if group.passed_over.unseen:
             reading.read_passed_over(nodes)
         if not group.passed_over.unseen:
+            before = lanes.paused_adds
             reading.read_new(nodes)
+            group.activity.paused_adds += lanes.paused_adds - before
     limits.added = stream.entries_added
     return lanes
 

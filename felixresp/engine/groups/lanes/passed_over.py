@@ -10,8 +10,9 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from felixresp.engine.groups.lanes.packed import clear_packed
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.nodes import Node
 
@@ -28,13 +29,15 @@ _first: Final = attrgetter("first")
 class Mask:
     """Bit i is set where entry i of the node is passed over."""
 
-    __slots__ = ("bits", "count", "first", "node")
+    __slots__ = ("bits", "count", "first", "node", "packed")
 
     def __init__(self, node: Node) -> None:
         self.node = node
         self.first = node.first
         self.bits = 0
         self.count = 0
+        # A PackedTail and its bitmap, for each that has entries here.
+        self.packed: list[Any] | None = None
 
 
 class PassedOver:
@@ -84,6 +87,8 @@ class PassedOver:
             mask.count -= count
             self.count -= count
             changed[first] = mask.bits
+            if mask.packed is not None:
+                clear_packed(mask, bits)
             if self.unseen and first >= self.next_first:
                 seen = self.next_bit if first == self.next_first else 0
                 self.unseen -= (bits >> seen).bit_count()

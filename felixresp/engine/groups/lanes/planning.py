@@ -120,7 +120,7 @@ class LimitedPlan:
             choice = Choice(group, limits.lanes, limits.now_ms, no_ack)
             self._plan_in_lanes(choice, held, latest_ms, limits.breaker.is_open)
             if limits.key_rate.count:
-                limits.journal_charge(limits.key_rate, choice.given_keys(), 1)
+                limits.journal_key_charges(choice.given_keys())
             is_complete = is_complete and choice.skips_left > 0
         limits.prepared_for = -1
         if self._capacity < capacity:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from felixresp.engine.due import NEVER
+from felixresp.engine.groups.lanes.key_rules import KeyRules
 from felixresp.engine.groups.lanes.windows import WHOLE_GROUP, Windows
 from felixresp.engine.ids import EntryID
 
@@ -38,8 +39,10 @@ class RateLimit:
 
     def configure(self, text: str) -> None:
         self.count, self.window_ms = parse_pace(text)
-        slots = self._slots
-        self.slot_ms = 1 if self.count <= slots else -(-self.window_ms // slots)
+        self.slot_ms = self.slot_ms_for(self.count)
+
+    def slot_ms_for(self, count: int) -> int:
+        return 1 if count <= self._slots else -(-self.window_ms // self._slots)
 
     @property
     def next_ms(self) -> int:
@@ -83,10 +86,11 @@ class Rate(RateLimit):
 class KeyRate(RateLimit):
     """A sliding window for each key that has had a hand-out within ``window_ms``."""
 
-    __slots__ = ()
+    __slots__ = ("_rules",)
 
-    def __init__(self) -> None:
+    def __init__(self, rules: KeyRules) -> None:
         super().__init__(_KEY_SLOTS)
+        self._rules = rules
 
     @property
     def memory_bytes(self) -> int:
@@ -98,11 +102,18 @@ class KeyRate(RateLimit):
         windows = self.windows
         return windows.latest_ms + self.window_ms if windows.by_key else NEVER
 
+    def count_of(self, key: bytes) -> int:
+        rules = self._rules.by_key
+        return rules[key].rate or self.count if rules and key in rules else self.count
+
+    def slot_ms_of(self, key: bytes) -> int:
+        return self.slot_ms_for(self.count_of(key))
+
     def capacity(self, key: bytes) -> int:
-        return self.count - self.windows.used(key)
+        return self.count_of(key) - self.windows.used(key)
 
     def charge(self, key: bytes, now_ms: int) -> None:
-        self.windows.charge(key, 1, now_ms, self.slot_ms)
+        self.windows.charge(key, 1, now_ms, self.slot_ms_of(key))
 
     def slide_next(self, now_ms: int) -> bytes:
         """Drop the past hand-outs of the key that is due at ``next_ms``; return it."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from itertools import islice
+from collections.abc import Iterable
+from itertools import filterfalse, islice
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from felixresp.engine.groups.dlq.limit import waits_for_memory
@@ -12,6 +14,7 @@ from felixresp.engine.ids import MIN_ID, EntryID
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
+    from felixresp.engine.groups.lanes.lanes import Lane
 
 SAMPLED_LANES: Final = 200  # The oldest, for a report. A group may have a million.
 
@@ -19,8 +22,13 @@ SAMPLED_LANES: Final = 200  # The oldest, for a report. A group may have a milli
 class LaneCounts(NamedTuple):
     keys: int  # Lanes.
     ready: int  # Open lanes with work.
-    blocked: int  # Lanes with work that are not open.
+    blocked: int  # Lanes with work that are at a limit.
     unseen: int  # Entries still to be read into lanes.
+
+
+def sample_lanes(lanes: Iterable[Lane]) -> Iterable[Lane]:
+    """Return the first lanes that are not paused."""
+    return islice(filterfalse(attrgetter("is_paused"), lanes), SAMPLED_LANES)
 
 
 def count_lanes(group: Group) -> LaneCounts:
@@ -59,10 +67,10 @@ def keys_blocked_by(group: Group) -> list[bytes]:
     rate, causes = lanes.key_rate, []
     if rate.count and any(
         lane.is_blocked and lane not in retrying and rate.capacity(lane.key) <= 0
-        for lane in islice(lanes.by_key.values(), SAMPLED_LANES)
+        for lane in sample_lanes(lanes.by_key.values())
     ):
         causes.append(b"rate")
-    if any(lane.is_blocked for lane in islice(retrying, SAMPLED_LANES)):
+    if any(lane.is_blocked for lane in sample_lanes(retrying)):
         causes.append(b"retry")
     return causes
 
@@ -108,9 +116,13 @@ def key_and_blocker(group: Group, id_: EntryID) -> tuple[bytes, EntryID | None]:
     if lanes is None or not key or not (id_ in group.owed or group.is_new(id_)):
         return key, None
     lane = lanes.by_key.get(key_of(entry, limits.key_field))
-    if lane is None or lane.in_flight < lanes.in_flight_max:
+    if lane is None or lane.in_flight < lane.in_flight_max:
         return key, None
     return key, min(each for each, of in lanes.flying.items() if of is lane)
+
+
+def is_key_paused(group: Group, name: bytes) -> bool:
+    return group.limits is not None and group.limits.rules.of(name).until_ms != 0
 
 
 def first_passed_over(group: Group) -> EntryID:

@@ -1,4 +1,5 @@
-"""Keep the time behind a retrying or suspended job out of its key's first wait.
+"""Keep the time behind a retrying or suspended job, and that of a pause, out of a key's
+first wait.
 
 None of this is stored. After a restart the jobs' own ages count again.
 """
@@ -20,14 +21,15 @@ class RetryWaits:
     __slots__ = ("began_ms", "since_ms")
 
     def __init__(self) -> None:
-        # The lanes behind such a job, each with the time of the job's first delivery.
+        # The lanes behind such a job, each with the time of the job's first delivery,
+        # and paused ones, each with the start of its pause.
         self.began_ms: dict[Lane, int] = {}
         # The lanes that have been, each with the earliest time from which waits count.
         self.since_ms: dict[Lane, int] = {}
 
     def end(self, lane: Lane, now_ms: int, ahead_ms: int) -> None:
-        """Note that the job has ended. A short retry must not hide a long backlog, so
-        the wait before it still counts, if that was the longer part."""
+        """Note that the job or the pause has ended. A short one must not hide a long
+        backlog, so the wait before it still counts, if that was the longer part."""
         began_ms = self.began_ms.pop(lane, None)
         if began_ms is not None and lane.queues:
             before_ms = began_ms - (self.waits_since(lane, ahead_ms) or now_ms)
@@ -41,7 +43,8 @@ class RetryWaits:
     def waits_since(self, lane: Lane, ahead_ms: int) -> int:
         """Since when the lane's oldest new job has waited; 0 if none counts. The wall
         clock, which IDs use, is ``ahead_ms`` ahead of the result."""
-        added_ms = 0 if lane in self.began_ms else _first_added_ms(lane)
+        is_held = lane.is_paused or lane in self.began_ms
+        added_ms = 0 if is_held else _first_added_ms(lane)
         return added_ms and max(added_ms - ahead_ms, self.since_ms.get(lane, 0))
 
 

@@ -28,6 +28,7 @@ class Activity:
         "last_poll_ms",
         "last_recovery_ms",
         "measurements",
+        "paused_adds",
         "polls_capped",
         "positioned_ms",
         "refetched_id",
@@ -42,6 +43,7 @@ class Activity:
         self.finished = 0  # Entries acknowledged, or delivered with NOACK.
         self.skipped = 0  # Entries deleted from the stream before they were finished.
         self.expired = 0  # Entries finished because of max-age-ms.
+        self.paused_adds = 0  # Entries added to paused keys since the last sample.
         self.polls_capped = 0  # Polls refused at max-in-flight.
         self.lapsed = 0  # Claims that expired.
         self.lapsed_connected = 0  # Claims that expired with their worker connected.

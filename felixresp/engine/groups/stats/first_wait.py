@@ -8,14 +8,14 @@ long, it takes a younger job or none.
 from __future__ import annotations
 
 from contextlib import suppress
-from itertools import chain, islice
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.fields import key_of
 from felixresp.engine.groups.lanes.passed_over import lowest_bit
-from felixresp.engine.groups.lanes.reports import SAMPLED_LANES
-from felixresp.engine.groups.lanes.retry_waits import added_ms_at
+from felixresp.engine.groups.lanes.reports import sample_lanes
+from felixresp.engine.groups.lanes.retry_waits import RetryWaits, added_ms_at
 from felixresp.engine.ids import EARLIEST_TIME_MS, EntryID
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.streams.gaps import next_known
@@ -48,10 +48,13 @@ def waits_since_ms(group: Group, ahead_ms: int) -> int:
 
 
 def may_have_retry_waits(group: Group) -> bool:
-    """Whether new jobs may wait, or have waited, behind a retry of their key."""
+    """Whether new jobs may wait, or have waited, for a retry or a pause of their
+    key."""
     limits = group.limits
     if limits is None or not limits.key_field:
         return False
+    if limits.rules.paused:
+        return True
     if limits.lanes is None or limits.lanes.unknown:
         return bool(group.pending)
     waits = limits.lanes.retry_waits
@@ -61,10 +64,9 @@ def may_have_retry_waits(group: Group) -> bool:
 def _among_keys(group: Group, ahead_ms: int) -> int:
     limits, over = group.limits, group.passed_over
     lanes = None if limits is None else limits.lanes
-    waits = None if lanes is None or lanes.unknown else lanes.retry_waits
-    if limits is None or lanes is None or waits is None or not over.count:
+    if limits is None or lanes is None or lanes.unknown or not over.count:
         return 0
-    mask = over.masks[0]
+    mask, waits = over.masks[0], lanes.retry_waits or RetryWaits()
     if mask.node.resident:  # Fast path: the oldest new job has waited for no retry.
         position = lowest_bit(mask.bits)
         lane = lanes.by_key.get(key_of(mask.node.entry_at(position), limits.key_field))
@@ -72,7 +74,7 @@ def _among_keys(group: Group, ahead_ms: int) -> int:
         if since_ms == added_ms_at(mask, position) - ahead_ms:
             return since_ms
     next_up = [ring.first for ring in lanes.rings if ring.first is not None]
-    sample = chain(islice(lanes.by_key.values(), SAMPLED_LANES), next_up)
+    sample = chain(sample_lanes(lanes.by_key.values()), next_up)
     times = [waits.waits_since(one, ahead_ms) for one in sample if one.queues]
     return min([ms for ms in times if ms], default=0)
 

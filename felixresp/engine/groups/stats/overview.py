@@ -22,6 +22,7 @@ from felixresp.engine.groups.stats.joint_deaths import (
     latest_joint_death,
     search_cost,
 )
+from felixresp.engine.groups.stats.paused_keys import count_paused, paused_number
 from felixresp.engine.groups.stats.refetches import refetched_job
 from felixresp.engine.groups.stats.trouble import failing, longest_run, oldest_pending
 from felixresp.engine.ids import MAX_ID, EntryID
@@ -111,9 +112,11 @@ class GroupStatus:
         "oldest_ms",
         "overdue_run_ms",
         "owed",
+        "paused_keys",
         "ran_twice",
         "state",
         "suspended",
+        "unpaused",
         "unread",
         "waiting",
     )  # fmt: skip
@@ -139,13 +142,16 @@ class GroupStatus:
             self.unread = max(_not_handed_out(group) - counts.taken, 0)
             self.waiting = self.unread + self.owed
             oldest, dlq_rate = counts.oldest, counts.dlq_rate
-        self.new_ms = now_ms  # When the first new entry was added.
+        paused = self.paused_keys = count_paused(group)
+        # The waiting entries that can make the group need attention.
+        self.unpaused = max(self.waiting - paused.waiting - paused.unseen, 0)
+        self.new_ms = now_ms  # When the first new entry was added, unless it is paused.
         self.first_wait_ms = 0
         if self.unread > 0:
             since_ms = waits_since_ms(group, ahead_ms) or now_ms
             self.first_wait_ms = max(now_ms - since_ms, 0)
             new = first_new(group)
-            self.new_ms = (new >> 64) - ahead_ms
+            self.new_ms = since_ms if paused.keys else (new >> 64) - ahead_ms
             oldest = min(oldest, new) if oldest else new
         # When the oldest unfinished entry that is not suspended was added, or 0.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
@@ -206,7 +212,7 @@ class GroupStatus:
         group, limits = self.group, self.group.limits
         if group.paused or self.state == State.FULL:
             return 0
-        count = self.owed if self.state == State.STUCK else self.waiting
+        count = self.owed if self.state == State.STUCK else self.unpaused
         count = min(count, group.room_in_flight)
         if limits is not None:
             count, lanes = min(count, limits.capacity()), limits.lanes
@@ -273,12 +279,13 @@ class GroupStatus:
             return State.FULL
         # A probe in progress or in backoff must not make the state flap.
         is_open = group.limits is not None and group.limits.breaker.is_open
-        if is_open and not group.paused and self.waiting + group.in_flight > 0:
+        in_flight = group.in_flight - self.paused_keys.retrying
+        if is_open and not group.paused and self.unpaused + in_flight > 0:
             return State.BREAKER
-        if self.waiting <= 0:
-            return State.UNREAD if self._may_wait_in_outbox(now_ms) else None
-        if group.paused:  # Nothing else matters until the group is resumed.
+        if group.paused and self.waiting > 0:  # Nothing else matters until the resume.
             return State.PAUSED
+        if not self.unpaused:
+            return State.UNREAD if self._may_wait_in_outbox(now_ms) else None
         if is_ahead and self.unread:
             return State.STUCK
         state = self._too_slow(now_ms) or (State.CAP if is_full else None)
@@ -307,7 +314,8 @@ class GroupStatus:
         if not self.overdue_run_ms:
             return False
         limit_ms = self.group.settings.group_overdue_ms
-        return self.owed > 0 or now_ms >= self.new_ms + min(limit_ms, MINUTE_MS)
+        has_owed = self.owed > self.paused_keys.owed
+        return has_owed or now_ms >= self.new_ms + min(limit_ms, MINUTE_MS)
 
     def _has_no_workers(self, now_ms: int) -> bool:
         """Whether entries have waited for a minute without any poll.
@@ -333,16 +341,19 @@ class GroupStatus:
         """Since when entries have been waiting without any poll."""
         group = self.group
         began_ms = max(group.activity.positioned_ms, group.ledger.rates.began_ms)
-        return max(group.activity.last_poll_ms, began_ms, self.oldest_ms)
+        oldest_ms, paused = self.oldest_ms, self.paused_keys
+        if paused.jobs and self.first_wait_ms and self.owed <= paused.owed:
+            oldest_ms = self.new_ms  # The oldest entry may be a paused one.
+        return max(group.activity.last_poll_ms, began_ms, oldest_ms)
 
     def _is_behind(self, now_ms: int) -> bool:
         """Whether more was added than finished for several minutes, and the backlog
         exceeds the last minute's throughput."""
         group = self.group
-        if self.waiting <= group.ledger.rates.last(group.number):
+        if self.unpaused <= group.ledger.rates.last(group.number):
             return False
         may_be_failing = self.failing_id or not group.settings.group_failing_ms
-        if may_be_failing and self.delayed >= self.waiting:
+        if may_be_failing and self.delayed - self.paused_keys.retrying >= self.unpaused:
             return False  # The backlog is one of failures: more workers would not help.
         if self.suspended and now_ms < self.new_ms + MINUTE_MS:
             return False  # Jobs start in time, and finish later on purpose.
@@ -440,15 +451,14 @@ def first_new(group: Group) -> EntryID:
 
 def _minutes_behind(group: Group, limit: int = MINUTES) -> int:
     """Count the consecutive minutes, up to the last full one, in which more entries
-    were added than finished."""
+    were added than finished. Those of paused keys are left out."""
     rates = group.ledger.rates
-    added, done = (
-        rates.hour(group.stream.number, limit),
-        rates.hour(group.number, limit),
-    )
+    added = rates.hour(group.stream.number, limit)
+    paused = rates.hour(paused_number(group), limit)
+    done = rates.hour(group.number, limit)
     count = 0
-    for added_count, done_count in zip(reversed(added), reversed(done), strict=True):
-        if added_count <= done_count:
+    for minute in reversed(range(limit)):
+        if added[minute] - paused[minute] <= done[minute]:
             break
         count += 1
     return count

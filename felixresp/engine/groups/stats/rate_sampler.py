@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.groups.stats.overview import is_acked_ahead, is_capped
+from felixresp.engine.groups.stats.paused_keys import paused_number
 from felixresp.engine.rates import next_minute
 from felixresp.engine.streams.stream import Stream
 
@@ -52,6 +53,9 @@ def _sample(ledger: Ledger, moved: dict[Value, int], now_ms: int) -> Iterator[in
             finished = group.activity.sample_finished()
             if finished:
                 rates.add(group.number, finished)
+            if group.activity.paused_adds:
+                rates.add(paused_number(group), group.activity.paused_adds)
+                group.activity.paused_adds = 0
             is_reached = is_capped(group) or is_acked_ahead(group)
             group.activity.note_limit(now_ms, is_reached=is_reached)
             yield 1

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.groups.consumers.handouts import EXPIRIES
 from felixresp.engine.groups.consumers.prefetch import started_ms
+from felixresp.engine.groups.stats.paused_keys import has_paused_keys, may_be_paused
 from felixresp.engine.ids import EntryID
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ def failing(group: Group, now_ms: int) -> tuple[EntryID, int]:
     if failing_ms and group.histories:
         tallies = group.tallies
         ids: Iterable[EntryID] = islice(tallies, LOOKS_MAX)
-        if group.suspended:
+        if group.suspended or has_paused_keys(group):  # Those must not hide others.
             ids = _not_suspended(group)
         for id_ in ids:
             tally = tallies.get(id_)
@@ -81,6 +82,8 @@ def failing(group: Group, now_ms: int) -> tuple[EntryID, int]:
             if group.ended_suspended(id_):  # It has got further since it failed.
                 continue
             if max(now_ms, group.delayed.get(id_, 0)) < tally.first_ms + failing_ms:
+                continue
+            if may_be_paused(group, id_):
                 continue
             history = group.histories.get(id_, ())
             if sum([has_failed(group, id_, each) for each in history]) >= _FAILURES_MIN:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.overview import EvictedCounts
+from felixresp.engine.groups.stats.paused_keys import has_paused_keys
 from felixresp.engine.groups.stored.clearing import clear_records, free_consumer
 from felixresp.engine.streams.stream import Stream
 
@@ -45,6 +46,7 @@ def _may_evict(group: Group, now_ms: int) -> bool:
         and not group.changed
         and now_ms >= group.idle_since_ms + idle_ms
         and _is_idle(group)
+        and not has_paused_keys(group)  # Only its lanes tell which jobs are paused.
         and records <= _RECORDS_MAX
     )
 

@@ -15,6 +15,7 @@ from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.groups.consumers.prefetch import update_deadlines
 from felixresp.engine.groups.dlq.limit import plan_sweep
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stats.paused_keys import has_paused_keys
 from felixresp.engine.groups.stored.restoring import log_unknown_settings
 from felixresp.engine.groups.timeouts import Resumed, after_downtime, script_ms
 from felixresp.engine.ids import EntryID
@@ -39,6 +40,8 @@ def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
     if group.pending:  # Most groups of many have none, and clients wait meanwhile.
         _resume_pending(group, now_ms, crashed=crashed)
     _resume_windows(group, now_ms)
+    if has_paused_keys(group):  # Count their jobs, even if no worker polls.
+        group.look_ahead()
     begin_sweeps(group, now_ms)
     plan_sweep(group, now_ms)
     log_unknown_settings(group)

@@ -1,0 +1,122 @@
+"""Count each key's jobs from the lanes, in steps that yield their cost."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.fields import is_hashed, value_of
+from felixresp.engine.groups.lanes.lanes import Lane
+from felixresp.engine.groups.lanes.limits import DeliveryLimits
+from felixresp.engine.groups.lanes.passed_over import Mask, lowest_bit
+from felixresp.engine.ids import EntryID
+
+# So many cost one unit of work, like one group in an overview.
+_PENDING_PER_UNIT: Final = 5
+_HINTS_PER_UNIT: Final = 50
+
+
+@dataclass(slots=True)
+class KeyCounts:
+    waiting: int = 0
+    running: int = 0
+    retrying: int = 0
+    suspended: int = 0
+    attempts: int = 0  # The most that have failed, of any one job.
+    reason: bytes = b""  # The last one of that job.
+    pending_id: EntryID = 0  # Any of its pending entries.
+
+
+def count_backlog(
+    limits: DeliveryLimits, lane: Lane | None
+) -> Generator[int, None, int]:
+    """Count the lane's unfinished entries. Hints of deleted ones are left out."""
+    if lane is None:
+        return 0
+    count = lane.count_new() + lane.count_owed() + lane.in_flight
+    if limits.lanes is None or limits.count_stale(limits.lanes) <= 0:
+        return count
+    for queue in lane.queues.copy():
+        # From the end, as polls take from the front meanwhile.
+        end = len(queue.items)
+        while (end := min(end, len(queue.items))) > queue.at:
+            part = queue.items[max(end - 2 * _HINTS_PER_UNIT, queue.at) : end]
+            hints = zip(part[::2], part[1::2], strict=True)
+            count -= sum([not mask.bits >> position & 1 for mask, position in hints])
+            end -= len(part)
+            yield 1
+    return max(count, 0)
+
+
+def each_pending(limits: DeliveryLimits) -> Iterator[list[tuple[bytes, EntryID]]]:
+    """Yield the pending entries with their lanes' keys, one unit of work at a time."""
+    lanes, pending = limits.lanes, limits.group.pending
+    if lanes is None:
+        return
+    ids = list(pending)
+    for at in range(0, len(ids), _PENDING_PER_UNIT):
+        yield [
+            (lane.key, id_)
+            for id_ in ids[at : at + _PENDING_PER_UNIT]
+            if id_ in limits.group.pending and (lane := lanes.of_pending(id_))
+        ]
+
+
+def failed_attempts(group: Group, id_: EntryID) -> int:
+    if id_ not in group.histories:
+        return 0
+    return max(group.tally(id_).attempts - group.is_claimed(id_), 0)
+
+
+def split_by_state(
+    limits: DeliveryLimits, found: Mapping[bytes, KeyCounts]
+) -> Iterator[int]:
+    """Move the entries in flight out of ``waiting``, which has each key's backlog."""
+    group = limits.group
+    lanes = [lane for key in found if (lane := limits.lane_of(key))]
+    if not any(lane.in_flight or lane.owed for lane in lanes):
+        return
+    for entries in each_pending(limits):
+        for key, id_ in entries:
+            if key in found:
+                _count_pending(group, id_, found[key])
+        yield 1
+
+
+def _count_pending(group: Group, id_: EntryID, counts: KeyCounts) -> None:
+    counts.pending_id = id_
+    counts.retrying += id_ in group.delayed
+    counts.suspended += id_ in group.suspended
+    counts.running += group.is_claimed(id_)
+    if id_ not in group.owed:
+        counts.waiting = max(counts.waiting - 1, 0)
+    if (attempts := failed_attempts(group, id_)) > counts.attempts:
+        counts.attempts, counts.reason = attempts, group.reason(id_)
+
+
+def name_of(limits: DeliveryLimits, key: bytes, counts: KeyCounts) -> bytes:
+    """Return the key as its jobs have it; empty if they are gone. Only a long name is
+    read from an entry. Raises NotResident."""
+    if (rule := limits.rules.by_key.get(key)) is not None:
+        return rule.name
+    if not is_hashed(key):
+        return key
+    stream, lane = limits.group.stream, limits.lane_of(key)
+    entry = stream.entry(counts.pending_id) if counts.pending_id else None
+    if entry is None and lane is not None and (new := _any_new(lane)):
+        entry = stream.view(new[0].node).entry(new[1])
+    return b"" if entry is None else value_of(entry, limits.key_field)
+
+
+def _any_new(lane: Lane) -> tuple[Mask, int] | None:
+    for queue in lane.queues:
+        if queue.tail is not None:
+            mask, bits = queue.tail.first()
+            return mask, lowest_bit(bits)
+        for at in reversed(range(queue.at, len(queue.items), 2)):
+            mask, position = queue.items[at : at + 2]
+            if mask.bits >> position & 1:
+                return mask, position
+    return None

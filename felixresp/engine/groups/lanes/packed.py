@@ -1,0 +1,154 @@
+"""Keep the new entries of a paused key as one bitmap for each node.
+
+A hint for each entry would fill the look-ahead, and hide all other keys. The bitmaps
+lie in the nodes' masks, so that a deletion clears their bits, and counts stay exact.
+After the resume they become hints again, a node at a time.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.lanes.lanes import Lane, Lanes, Queue
+    from felixresp.engine.groups.lanes.passed_over import Mask
+
+# Memory for a waiting entry's hint, for a queue with its lane and key, for a packed
+# tail, and for each of its bitmaps.
+ENTRY_BYTES: Final = 28
+QUEUE_BYTES: Final = 520
+_TAIL_BYTES: Final = 900
+_BITMAP_BYTES: Final = 100
+
+
+class PackedTail:
+    """The entries of a queue that follow its hints. It is dropped once it is empty."""
+
+    __slots__ = ("_bitmaps", "_lane", "_lanes", "_masks", "_queue", "count")
+
+    def __init__(self, lanes: Lanes, lane: Lane, queue: Queue) -> None:
+        self._lanes = lanes
+        self._lane = lane
+        self._queue = queue
+        self._masks: deque[Mask] = deque()  # Ascending. Some have lost their bitmap.
+        self._bitmaps = 0
+        self.count = 0
+        queue.tail = self
+        lanes.tails.add(self)
+        self.count_memory(1)
+
+    def count_memory(self, sign: int) -> None:
+        """Add all its memory to the totals of the lanes, or subtract it."""
+        self._grow(sign * (_TAIL_BYTES + _BITMAP_BYTES * self._bitmaps))
+        if self._lane.is_paused:
+            self._lanes.paused_bytes += sign * QUEUE_BYTES
+
+    def _grow(self, size: int) -> None:
+        self._lanes.packed_bytes += size
+        if self._lane.is_paused:
+            self._lanes.paused_bytes += size
+
+    def add(self, mask: Mask, position: int, *, at_front: bool = False) -> None:
+        """Add an entry that is above all others, or below them."""
+        if mask.packed is None:
+            mask.packed = []
+        at = self._index(mask)
+        if at < 0:
+            mask.packed += self, 1 << position
+            if at_front:
+                self._masks.appendleft(mask)
+            else:
+                self._masks.append(mask)
+            self._bitmaps += 1
+            self._grow(_BITMAP_BYTES)
+        else:
+            mask.packed[at + 1] |= 1 << position
+        self.count += 1
+        self._lanes.packed += 1
+
+    def first(self) -> tuple[Mask, int]:
+        """Return its lowest mask, and its bitmap there."""
+        while (at := self._index(self._masks[0])) < 0:
+            self._masks.popleft()
+        mask = self._masks[0]
+        assert mask.packed is not None
+        return mask, mask.packed[at + 1]
+
+    def unpack(self) -> None:
+        """Turn the first bitmap into hints."""
+        mask, bits = self.first()
+        for position in range(bits.bit_length()):
+            if bits >> position & 1:
+                self._queue.items += mask, position
+                self._lanes.hints += 1
+        self.remove(mask, bits)
+
+    def remove(self, mask: Mask, bits: int) -> None:
+        """Clear bits that are all set."""
+        at, packed = self._index(mask), mask.packed
+        assert packed is not None
+        packed[at + 1] ^= bits
+        self.count -= bits.bit_count()
+        self._lanes.packed -= bits.bit_count()
+        if packed[at + 1]:
+            return
+        del packed[at : at + 2]
+        mask.packed = packed or None
+        self._bitmaps -= 1
+        self._grow(-_BITMAP_BYTES)
+        if not self.count:
+            self.count_memory(-1)
+            self._queue.tail = None
+            self._lanes.tails.remove(self)
+            self._lanes.refill_or_drop(self._lane, self._queue)
+        elif len(self._masks) > 2 * self._bitmaps:
+            self._masks = deque([one for one in self._masks if self._index(one) >= 0])
+
+    def detach(self) -> None:
+        """Clear the masks, which outlive lanes that are dropped."""
+        self._queue.tail = None
+        for mask in self._masks:
+            mask.packed = None
+
+    def _index(self, mask: Mask) -> int:
+        packed = mask.packed
+        if packed is not None:
+            for at in range(0, len(packed), 2):
+                if packed[at] is self:
+                    return at
+        return -1
+
+
+def clear_packed(mask: Mask, bits: int) -> None:
+    """Take entries that are no longer new out of the mask's bitmaps."""
+    packed = (mask.packed or []).copy()
+    for at in range(0, len(packed), 2):
+        tail: PackedTail = packed[at]
+        if own := packed[at + 1] & bits:
+            tail.remove(mask, own)
+
+
+def pack_some(lanes: Lanes, count: int) -> None:
+    """Pack about so many hints of the lanes that were paused, each from its end."""
+    while lanes.to_pack and count > 0:
+        lane = lanes.to_pack[-1]
+        queues = [one for one in lane.queues if one.at < len(one.items)]
+        if queues and lane.is_paused:
+            count -= _pack(lanes, lane, queues[0], count)
+        else:
+            lanes.to_pack.pop()
+
+
+def _pack(lanes: Lanes, lane: Lane, queue: Queue, count: int) -> int:
+    items = queue.items
+    count = min(count, len(items) - queue.at >> 1)
+    for _ in range(count):
+        position: int = items.pop()
+        mask: Mask = items.pop()
+        if mask.bits >> position & 1:
+            tail = queue.tail or PackedTail(lanes, lane, queue)
+            tail.add(mask, position, at_front=True)
+    lanes.hints -= count
+    lanes.refill_or_drop(lane, queue)
+    return count

@@ -1,0 +1,90 @@
+"""Count the jobs of a group's paused keys, so that they raise no alarm."""
+
+from __future__ import annotations
+
+from heapq import nsmallest
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+    from felixresp.engine.groups.lanes.limits import DeliveryLimits
+    from felixresp.engine.ids import EntryID
+
+_NAMED_MAX: Final = 3
+_LOOKS_MAX: Final = 2000  # Among the retrying entries.
+
+
+class PausedKeys:
+    __slots__ = ("in_flight", "keys", "largest", "new", "owed", "retrying", "unseen")
+
+    def __init__(self) -> None:
+        self.keys = self.new = self.owed = self.in_flight = self.retrying = 0
+        self.unseen = 0  # Waiting entries whose keys the look-ahead is about to read.
+        self.largest: list[tuple[bytes, int]] = []  # Names, each with its jobs.
+
+    @property
+    def waiting(self) -> int:
+        return self.new + self.owed
+
+    @property
+    def jobs(self) -> int:
+        return self.waiting + self.in_flight
+
+
+NO_PAUSED_KEYS: Final = PausedKeys()
+
+
+def has_paused_keys(group: Group) -> bool:
+    return group.limits is not None and bool(group.limits.rules.paused)
+
+
+def may_be_paused(group: Group, id_: EntryID) -> bool:
+    """Whether the pending entry's key is paused, or may be and is not read yet."""
+    limits = group.limits
+    if limits is None or not limits.rules.paused:
+        return False
+    lane = None if limits.lanes is None else limits.lanes.of_pending(id_)
+    return lane is None or lane.is_paused
+
+
+def paused_number(group: Group) -> int:
+    """Return the number under which Rates counts the entries added to paused keys."""
+    return -group.number
+
+
+def count_paused(group: Group) -> PausedKeys:
+    limits = group.limits
+    if limits is None or not limits.rules.paused:
+        return NO_PAUSED_KEYS
+    found, lanes, rules = PausedKeys(), limits.lanes, limits.rules
+    found.keys, found.unseen = len(rules.paused), _about_to_be_read(limits)
+    ranks: list[tuple[int, bytes]] = []
+    for key in rules.paused:
+        lane, before = None if lanes is None else lanes.by_key.get(key), found.jobs
+        if lane is not None:
+            found.new += lane.count_new()
+            found.owed += lane.count_owed()
+            found.in_flight += lane.in_flight
+        ranks.append((before - found.jobs, key))
+    for rank, key in nsmallest(_NAMED_MAX, ranks):
+        found.largest.append((rules.by_key[key].name, -rank))
+    if lanes is None or lanes.unknown:
+        found.retrying = len(group.delayed)
+    elif found.in_flight:
+        found.retrying = min(_may_be_retrying(group), found.in_flight)
+    return found
+
+
+def _about_to_be_read(limits: DeliveryLimits) -> int:
+    """While the look-ahead cannot go on, unseen entries count as not paused."""
+    group, lanes = limits.group, limits.lanes
+    if group.ledger.sweeps_keep_entries or not limits.has_work():
+        return 0
+    return limits.unseen + len(group.owed) - (0 if lanes is None else len(lanes.owing))
+
+
+def _may_be_retrying(group: Group) -> int:
+    """Count the retrying entries, except those that are seen not to be paused."""
+    sample = islice(group.delayed, _LOOKS_MAX)
+    return len(group.delayed) - sum([not may_be_paused(group, id_) for id_ in sample])
