@@ -76,7 +76,7 @@ groups:
           summary: "Queues on {{ $labels.instance }} whose jobs wait for longer than late-ms: {{ $value }}"
           description: "felixresp queues lists them, with the time that each backlog takes. felixresp explain says what helps."
       - alert: JobsWaitLong
-        # Retries, redrives, sleeping workflows, scheduled jobs and paused groups do not count.
+        # Retries, redrives, sleeping workflows, scheduled jobs, paused groups and paused keys do not count.
         expr: felixresp_first_wait_seconds > 3600
         for: 10m
         labels: {severity: warning}

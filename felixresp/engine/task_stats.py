@@ -81,7 +81,8 @@ class Task:
     """One task name in one group; without a group, all that did not fit."""
 
     __slots__ = (
-        "done_ms", "failed_ms", "group", "hours", "jobs", "name", "reason", "size",
+        "done_ms", "failed_key", "failed_ms", "group", "hours", "jobs", "name",
+        "reason", "size",
     )  # fmt: skip
 
     def __init__(self, group: Group | None, name: bytes) -> None:
@@ -91,6 +92,7 @@ class Task:
         self.jobs = 0  # First deliveries.
         self.done_ms = self.failed_ms = 0  # The latest of each.
         self.reason = b""  # Of the latest failure.
+        self.failed_key = b""  # The key of that job's lane.
         self.size = 0  # What it has of the table's bytes.
 
     def hour(self, number: int) -> Hour:

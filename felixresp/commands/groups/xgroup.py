@@ -39,6 +39,7 @@ from felixresp.engine.groups.admin import (
 from felixresp.engine.groups.consumers.handouts import CANCEL, KILL, Attempt
 from felixresp.engine.groups.consumers.members import consumer_named, remove_consumer
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.fields import lane_key
 from felixresp.engine.groups.lanes.lookahead import run_due
 from felixresp.engine.groups.lanes.reports import (
     count_lanes,
@@ -382,7 +383,7 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
         (b"renewed", int(found.is_renewed)),
         (b"died-together", death.jobs),
         (b"advised-backoff", advised_backoff(group, death)),
-        (b"key-paused", int(is_key_paused(group, key))),
+        (b"key-paused", int(is_key_paused(group, lane_key(key)))),
     ]
 
 

@@ -257,6 +257,8 @@ class _Overview:
         reply[b"scheduled"] = self._sums.scheduled
         reply[b"first-wait"] = self._sums.first_wait_ms
         reply[b"overdue-run"] = self._sums.overdue_run_ms
+        reply[b"paused-keys"] = self._sums.paused_keys
+        reply[b"paused-jobs"] = self._sums.paused_jobs
         if options.no_expiring:
             reply[b"expiring"] = self._expiring
         if options.lists:

@@ -130,8 +130,8 @@ class Queues:
             has_paused = slow and row.paused_keys > 0
             if row.needs_attention or row.dead_letters or delay or has_paused:
                 harmed = harm(row.dead_letters, row.retrying, row.held_up)
-                is_old_news = not (row.needs_attention or has_paused)
-                order = not row.needs_attention, -delay, is_old_news, -harmed, row.state
+                is_last = not (row.needs_attention or has_paused)
+                order = not row.needs_attention, -delay, is_last, -harmed, row.state
                 worst.add(order, name, None)
             yield 1
             yield from listed.compact()

@@ -34,6 +34,7 @@ class StreamRow:
         "needs_attention",
         "oldest_ms",
         "overdue_run_ms",
+        "paused_jobs",
         "paused_keys",
         "retrying",
         "routine_retries",
@@ -52,7 +53,7 @@ class StreamRow:
         self.retrying = self.held_up = self.first_wait_ms = self.overdue_run_ms = 0
         # Of ``retrying``: of paused keys, and in groups with a failing-ms of 0.
         self.routine_retries = 0
-        self.paused_keys = 0
+        self.paused_keys = self.paused_jobs = 0
         self.oldest_ms, self.finished_rate = 0, 0.0
         self.groups: list[GroupStatus] = []
         self.holds: list[Hold | None] = []
@@ -82,6 +83,7 @@ class StreamRow:
         else:
             self.routine_retries += group.delayed
         self.paused_keys += group.paused_keys.keys
+        self.paused_jobs += group.paused_keys.jobs
         self.first_wait_ms = max(self.first_wait_ms, group.first_wait_ms)
         self.overdue_run_ms = max(self.overdue_run_ms, group.overdue_run_ms)
         self.dead_letters += group.dead_letters
@@ -127,7 +129,7 @@ class Sums:
     """Totals over all rows."""
 
     def __init__(self) -> None:
-        self.streams = self.retrying = 0
+        self.streams = self.retrying = self.paused_keys = self.paused_jobs = 0
         self.waiting = self.in_progress = self.dead_letters = self.oldest_ms = 0
         self.added_rate = self.finished_rate = 0.0
         self.scheduled = self.first_wait_ms = self.overdue_run_ms = 0
@@ -135,6 +137,8 @@ class Sums:
     def add(self, row: StreamRow) -> None:
         self.streams += 1
         self.retrying += row.retrying
+        self.paused_keys += row.paused_keys
+        self.paused_jobs += row.paused_jobs
         self.waiting += row.backlog
         self.in_progress += row.in_progress
         self.dead_letters += row.dead_letters

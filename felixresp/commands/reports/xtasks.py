@@ -15,6 +15,7 @@ from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.reports.streams import exists, may_see, report
 from felixresp.commands.row import Row
+from felixresp.engine.groups.lanes.reports import is_key_paused
 from felixresp.engine.groups.stats.suspects import has_suspect
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.task_stats import (
@@ -166,6 +167,9 @@ def _of_groups(tasks: Sequence[Task]) -> Iterator[tuple[bytes, Reply]]:
         if task.failed_ms and has_suspect(group, task.name)
     )
     yield b"suspects-in", next(with_suspects, None)
+    latest = max(tasks, key=lambda task: task.failed_ms)
+    is_paused = latest.group and is_key_paused(latest.group, latest.failed_key)
+    yield b"key-paused", int(bool(is_paused))
 
 
 def _by_minute(hours: dict[int, Hour], part: int) -> bytes:

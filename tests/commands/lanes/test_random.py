@@ -48,6 +48,10 @@ def command(rng: Random, last: int, pending: list[int]) -> str:
         "XGROUP DELCONSUMER s g w": 0.3,
         f"XCFGSET s RETENTION {rng.choice(['LIMITS', 'ACKED', 'QUEUE'])}": 0.5,
         "XREADGROUP GROUP g w COUNT 2 STREAMS s 0": 0.5,
+        f"XGROUP PAUSEKEY s g {key} {rng.choice(['', 'FOR 500'])}": 2,
+        f"XGROUP RESUMEKEY s g {key}": 2,
+        f"XGROUP LIMITKEY s g {key} {rng.choice(['', 'INFLIGHT 3', 'RATE 99'])}": 1,
+        "XGROUP KEYS s g": 1,
     }
     return rng.choices(list(weights), list(weights.values()))[0]
 
@@ -80,9 +84,27 @@ def check_lanes(jobs: Jobs) -> None:
     queues = [queue.items[queue.at :] for lane in every for queue in lane.queues]
     hints = [hint for q in queues for hint in zip(q[::2], q[1::2], strict=True)]
     assert (lanes.queues, lanes.hints) == (len(queues), len(hints))
-    assert sum(mask.bits >> at & 1 for mask, at in hints) == over.count - over.unseen
-    is_open = [lanes.allowance(x) > 0 for x in every if x.queues or x.owed]
+    hinted = sum(mask.bits >> at & 1 for mask, at in hints)
+    assert hinted + check_tails(lanes, over) == over.count - over.unseen
+    with_work = [x for x in every if (x.queues or x.owed) and not x.is_paused]
+    is_open = [lanes.allowance(x) > 0 for x in with_work]
     assert (lanes.ready, lanes.blocked) == (sum(is_open), len(is_open) - sum(is_open))
+
+
+def check_tails(lanes, over) -> int:
+    """Return the number of packed entries."""
+    counts = Counter()
+    for mask in over.masks:
+        packed = mask.packed or []
+        for tail, bits in zip(packed[::2], packed[1::2], strict=True):
+            assert bits & mask.bits == bits > 0
+            counts[tail] += bits.bit_count()
+    tails = {q.tail: x for x in lanes.by_key.values() for q in x.queues if q.tail}
+    assert counts == {tail: tail.count for tail in tails}
+    assert (lanes.tails, lanes.packed) == (tails.keys(), counts.total())
+    assert bool(lanes.packed_bytes) == bool(tails)
+    assert bool(lanes.paused_bytes) == any(x.is_paused for x in tails.values())
+    return lanes.packed
 
 
 def pending_of(jobs: Jobs) -> list[int]:
@@ -98,6 +120,8 @@ def test_replies_are_the_same_with_no_node_in_memory(seed, size) -> None:
         jobs.keyspace.ledger.lookahead_slice = size
     for _ in range(600):
         line = command(rng, warm.last, pending_of(warm))
+        if line.endswith("EXPIRED"):  # After an expired entry, no node is loaded.
+            line = "XPOLL s g w COUNT 1 EXPIRED"
         cold.chill(b"s")
 
         assert step(warm, line) == step(cold, line), line
@@ -119,6 +143,7 @@ def test_a_restart_finds_what_was_there_and_the_backlog_drains(seed, size) -> No
             jobs.restart(crash=rng.random() < 0.7)
     jobs.configure("mode lease max-in-flight 1000")
     jobs.configure("key-field k rate none key-rate none breaker none max-age-ms 0")
+    jobs.script("XGROUP CONFIG RESET s g key-rules")
     jobs.wait(5000)
     lag = jobs.info()["lag"]
     served = jobs.poll(1000, "NOACK")

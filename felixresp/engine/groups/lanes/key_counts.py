@@ -52,15 +52,12 @@ def count_backlog(
 
 def each_pending(limits: DeliveryLimits) -> Iterator[list[tuple[bytes, EntryID]]]:
     """Yield the pending entries with their lanes' keys, one unit of work at a time."""
-    lanes, pending = limits.lanes, limits.group.pending
-    if lanes is None:
-        return
-    ids = list(pending)
+    ids = list(limits.group.pending)
     for at in range(0, len(ids), _PENDING_PER_UNIT):
         yield [
             (lane.key, id_)
             for id_ in ids[at : at + _PENDING_PER_UNIT]
-            if id_ in limits.group.pending and (lane := lanes.of_pending(id_))
+            if (lane := limits.lane_of_pending(id_))
         ]
 
 

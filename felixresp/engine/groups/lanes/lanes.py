@@ -161,9 +161,6 @@ class Lanes:
                 self._take_rule(lane)
         return lane
 
-    def of_pending(self, id_: EntryID) -> Lane | None:
-        return self.flying.get(id_) or self.owing.get(id_)
-
     def allowance(self, lane: Lane) -> int:
         """How many more entries the lane's limits let go."""
         if not lane.key:

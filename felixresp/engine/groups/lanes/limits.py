@@ -124,6 +124,10 @@ class DeliveryLimits:
     def lane_of(self, key: bytes) -> Lane | None:
         return None if self.lanes is None else self.lanes.by_key.get(key)
 
+    def lane_of_pending(self, id_: EntryID) -> Lane | None:
+        lanes = self.lanes
+        return None if lanes is None else lanes.flying.get(id_) or lanes.owing.get(id_)
+
     def build_lanes(self) -> Lanes:
         group = self.group
         lanes = Lanes(group.settings.group_key_max_in_flight, self.key_rate, self.rules)
@@ -298,7 +302,7 @@ class DeliveryLimits:
         """End timed pauses, and let past hand-outs leave the rates' windows. Both open
         lanes."""
         self.now_ms = max(self.now_ms, now_ms)
-        if self.rules.paused and self._resume_ms() <= now_ms:
+        if self._resume_ms() <= now_ms:
             wall_ms = now_ms + self.group.ledger.wall_ahead_ms
             self._follow_rules(self.rules.end_pauses(wall_ms))
         if self.rate.count:

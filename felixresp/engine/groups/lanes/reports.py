@@ -121,8 +121,8 @@ def key_and_blocker(group: Group, id_: EntryID) -> tuple[bytes, EntryID | None]:
     return key, min(each for each, of in lanes.flying.items() if of is lane)
 
 
-def is_key_paused(group: Group, name: bytes) -> bool:
-    return group.limits is not None and group.limits.rules.of(name).until_ms != 0
+def is_key_paused(group: Group, lane_key: bytes) -> bool:
+    return group.limits is not None and lane_key in group.limits.rules.paused
 
 
 def first_passed_over(group: Group) -> EntryID:

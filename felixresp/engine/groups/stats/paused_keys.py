@@ -44,7 +44,7 @@ def may_be_paused(group: Group, id_: EntryID) -> bool:
     limits = group.limits
     if limits is None or not limits.rules.paused:
         return False
-    lane = None if limits.lanes is None else limits.lanes.of_pending(id_)
+    lane = limits.lane_of_pending(id_)
     return lane is None or lane.is_paused
 
 
@@ -61,7 +61,7 @@ def count_paused(group: Group) -> PausedKeys:
     found.keys, found.unseen = len(rules.paused), _about_to_be_read(limits)
     ranks: list[tuple[int, bytes]] = []
     for key in rules.paused:
-        lane, before = None if lanes is None else lanes.by_key.get(key), found.jobs
+        lane, before = limits.lane_of(key), found.jobs
         if lane is not None:
             found.new += lane.count_new()
             found.owed += lane.count_owed()

@@ -92,7 +92,7 @@ def note_runs(
         if task is not None:
             _time_run(group, id_, stats.hour(task, now_ms), now_ms)
             if reason is not None:
-                _fail(group, task, summary, now_ms)
+                _fail(group, task, id_, summary, now_ms)
     stats.trim()
 
 
@@ -101,7 +101,7 @@ def note_lost(group: Group, ids: Sequence[EntryID], how: bytes, now_ms: int) -> 
     for id_ in ids if how in _LOST else ():
         task = _task_of(group, id_) if group.is_claimed(id_) else None
         if task is not None:
-            _fail(group, task, _LOST[how], now_ms)
+            _fail(group, task, id_, _LOST[how], now_ms)
     group.ledger.tasks.trim()
 
 
@@ -123,13 +123,15 @@ def _has_failed(group: Group, id_: EntryID) -> bool:
     return not (group.is_claimed(id_) or group.tally(id_).attempts)
 
 
-def _fail(group: Group, task: Task, summary: bytes, now_ms: int) -> None:
+def _fail(group: Group, task: Task, id_: EntryID, summary: bytes, now_ms: int) -> None:
     stats = group.ledger.tasks
     hour = stats.hour(task, now_ms)
     is_first = hour.reasons is None
     hour.counts[FAILED + now_ms // MINUTE_MS % 60] += 1
     hour.add_reason(masked(summary), 1)
     task.failed_ms, task.reason = now_ms, summary
+    lane = None if group.limits is None else group.limits.lane_of_pending(id_)
+    task.failed_key = b"" if lane is None else lane.key
     if is_first:
         stats.resize(task)
 

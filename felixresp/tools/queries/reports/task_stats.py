@@ -54,7 +54,8 @@ class TaskRow:
         self.last_failed: int = latest["last-failed"]
         self.last_reason: bytes = latest["last-reason"]
         self.dead: int = sum(part["dead"] for part in parts)
-        # A server of 0.8.0 or earlier sends neither of these fields.
+        # A server of 0.8.0 or earlier sends none of these fields.
+        self.is_key_paused = bool(latest.get("key-paused"))  # Of its last failed job.
         self._may_fail = all(part.get("failing-ms") == 0 for part in parts)
         keys = (part.get("suspects-in") for part in parts)
         self.suspects_in: bytes | None = next(filter(None, keys), None)  # A stream.
@@ -102,8 +103,9 @@ class TaskRow:
 
     @property
     def needs_attention(self) -> bool:
-        """Tell whether it is failing in a queue whose failing-ms is not 0."""
-        return self.is_failing and not self._may_fail
+        """Tell whether it is failing in a queue whose failing-ms is not 0, and last
+        failed for a key that is not paused."""
+        return self.is_failing and not (self._may_fail or self.is_key_paused)
 
     @property
     def is_cut(self) -> bool:
