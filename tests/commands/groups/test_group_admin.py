@@ -197,6 +197,7 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
         "chosen-settings": [],
         "measured": None,
         "history-length": 0,
+        "key-rules": 0,
     }
     assert oldest == {
         "id": "1-1",
@@ -211,7 +212,7 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
 def test_a_description_is_a_map_in_resp3(pending: Driver) -> None:
     wire = encode(pending.run("XGROUP DESCRIBE s g"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%39\r\n$4\r\nhead\r\n$3\r\n3-1\r\n")
+    assert wire.startswith(b"%40\r\n$4\r\nhead\r\n$3\r\n3-1\r\n")
     assert b"$14\r\noldest-pending\r\n%5\r\n$2\r\nid\r\n" in wire
 
 
@@ -347,6 +348,7 @@ def test_the_history_of_an_entry_says_who_held_it_and_how_that_ended(
         "renewed": 0,
         "died-together": 0,
         "advised-backoff": "",
+        "key-paused": 0,
     }
 
 
@@ -415,7 +417,7 @@ def test_a_cursor_at_the_head_waits_for_nothing(pending: Driver) -> None:
 def test_an_explanation_is_a_map_in_resp3(pending: Driver) -> None:
     wire = encode(pending.run("XEXPLAIN s g 1-1"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%16\r\n$2\r\nid\r\n$3\r\n1-1\r\n$5\r\nstate\r\n")
+    assert wire.startswith(b"%17\r\n$2\r\nid\r\n$3\r\n1-1\r\n$5\r\nstate\r\n")
     assert b"$7\r\nhistory\r\n*1\r\n%5\r\n$8\r\nconsumer\r\n$1\r\na\r\n" in wire
 
 
