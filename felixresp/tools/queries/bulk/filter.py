@@ -13,13 +13,14 @@ from felixresp.tools.queries.connection import Arg
 class Filter:
     """Which jobs to take. A part that is None takes all.
 
-    An empty task, pattern or whole reason stands for the jobs that have none.
+    An empty task, key, pattern or whole reason stands for the jobs that have none.
     """
 
     text: bytes | None = None
     task: bytes | None = None
     pattern: bytes | None = None
     is_for_fields: bool = False  # No reason need be searched for the text.
+    key: bytes | None = None  # The whole value of the group's key field.
     # Only XDLQ has the rest.
     reason_prefix: bytes | None = None
     reason_is: bytes | None = None
@@ -36,7 +37,7 @@ class Filter:
     @property
     def reads_entries(self) -> bool:
         """Tell whether the server must read each entry, which is too slow to repeat."""
-        return self.text is not None or self.task is not None
+        return self.text is not None or self.task is not None or self.key is not None
 
     def __bool__(self) -> bool:
         return bool(self.options())
@@ -52,6 +53,7 @@ class Filter:
         options: list[Arg] = [] if self.text is None else [*text_options(self.text)]
         for name, value in (
             ("TASK", self.task),
+            ("KEY", self.key),
             ("PATTERN", self.pattern),
             ("REASON", self.reason_prefix),
             ("REASONIS", self.reason_is),

@@ -1,0 +1,47 @@
+"""Wording for a group's keys, shared by the command line and the dashboard."""
+
+from __future__ import annotations
+
+from felixresp.client.errors import lacks_permission
+from felixresp.text.escaping import printable
+from felixresp.text.formatting import due, number
+from felixresp.tools.display.bulk import is_too_old
+from felixresp.tools.queries.queues.keys import KeyRow
+
+PARTIAL = (
+    "These counts are partial: not all jobs have been read, so there may be more jobs"
+    " and more keys."
+)
+TOO_OLD = "the server is too old to list, pause or select keys: upgrade it"
+_LIMITS = {"in-flight": "In-flight limit", "rate": "Rate limit"}
+
+
+def waits_for(row: KeyRow, now: int) -> str:
+    """Name what holds back the key's jobs; empty if nothing does."""
+    if row.partly_paused:
+        return "Paused in some partitions"
+    if row.is_paused:
+        until = row.paused_until
+        return f"Paused until {due(until, now)}" if until else "Paused"
+    if row.retrying and not row.running and row.blocked_by != "rate":
+        return "Retry backoff" if row.blocked_by or not row.waiting else ""
+    return _LIMITS.get(row.blocked_by, "")
+
+
+def own_limits(row: KeyRow) -> str:
+    """Name the limits that replace the group's; empty without any."""
+    limits = ("{} in flight", row.own_in_flight), ("rate {}", row.own_rate)
+    return ", ".join(text.format(number(count)) for text, count in limits if count)
+
+
+def refusal(error: object, subcommand: str = "") -> str:
+    """Give the cause and the next step for the error of a request about keys.
+
+    ``subcommand`` is that of XGROUP, such as "keys"; a filter by key has none.
+    """
+    if is_too_old(error):
+        return TOO_OLD
+    text = printable(str(error).encode())
+    if lacks_permission(error) and f"'xgroup|{subcommand}'" in text:
+        return f"{text}: add +xgroup|{subcommand} to the user's ACL rules"
+    return text
