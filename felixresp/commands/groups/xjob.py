@@ -91,6 +91,7 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
     def step(ctx: Context) -> Reply | None:
         nonlocal size
         stream, group = _queue(ctx, key, name)
+        scanner.read_key_field(group)
         if isinstance(scanner, ScanHistory):
             if not may_read_history(ctx, b"xjob|scan", key):
                 raise CommandError(_HISTORY_DENIED)
@@ -231,26 +232,32 @@ def _scanner(args: Args) -> tuple[Scan, bytes]:
         option = args.token()
         if option == b"COUNT":
             count = read_count(args)
-        elif option == b"TEXT" and not filter_.is_id:
-            text = args.bytes()
-            escaped = kept_spelling(filter_.text, text)
-            filter_ = filter_._replace(text=text, escaped=escaped)
-        elif option == b"ID" and not filter_.text:
-            filter_ = filter_._replace(text=args.bytes(), is_id=True)
-        elif option == b"TASK":
-            filter_ = filter_._replace(task=args.bytes())
-        elif option == b"PATTERN":
-            filter_ = filter_._replace(pattern=args.bytes())
-        elif option == b"REASONS":
-            filter_ = filter_._replace(reasons=True)
         elif option in (_JUSTID, _SUMMARY) and not form and state != SUCCEEDED:
             form = option
         else:
-            raise CommandError(SYNTAX)
+            filter_ = _with_option(filter_, option, args)
     if state == SCHEDULED and (form or filter_ != Filter()):
         kind = ScanByTicket
     count = count or (sys.maxsize if form == _SUMMARY else _COUNT)
     return kind(int(cursor, 16), state, filter_, count), form
+
+
+def _with_option(filter_: Filter, option: bytes, args: Args) -> Filter:
+    """Add one filter option. Raises CommandError for any other."""
+    if option == b"TEXT" and not filter_.is_id:
+        text = args.bytes()
+        return filter_._replace(text=text, escaped=kept_spelling(filter_.text, text))
+    if option == b"ID" and not filter_.text:
+        return filter_._replace(text=args.bytes(), is_id=True)
+    if option == b"TASK":
+        return filter_._replace(task=args.bytes())
+    if option == b"KEY":
+        return filter_._replace(key=args.bytes())
+    if option == b"PATTERN":
+        return filter_._replace(pattern=args.bytes())
+    if option == b"REASONS":
+        return filter_._replace(reasons=True)
+    raise CommandError(SYNTAX)
 
 
 def job_row(
@@ -334,7 +341,7 @@ ROWS: tuple[Row, ...] = (
         tips="nondeterministic_output"),
     Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | SUSPENDED"
         " | CANCELLING | DEAD | SUCCEEDED | ALL> cursor [COUNT count]"
-        " [TEXT text | ID id] [TASK name] [PATTERN pattern] [REASONS]"
+        " [TEXT text | ID id] [TASK name] [KEY name] [PATTERN pattern] [REASONS]"
         " [JUSTID | SUMMARY]",
         scan, -6, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(N) where N is the number of jobs read",

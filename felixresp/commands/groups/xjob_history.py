@@ -6,9 +6,11 @@ from bisect import bisect_right
 from collections.abc import Sequence
 
 from felixresp.commands.context import Context
+from felixresp.commands.error_texts import CommandError
 from felixresp.commands.groups.xjob_scan import Job, Scan
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import value_of
+from felixresp.engine.groups.stats.job_history import cut_value
 from felixresp.engine.ids import MAX_ID, InvalidID, format_id, parse_id
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
@@ -19,10 +21,17 @@ SUCCEEDED = b"succeeded"
 # Without the times and counts, which would match most short numbers.
 _SEARCHED = b"task", b"args", b"kwargs", b"key", b"once", b"id", b"result", b"steps"
 _SHOWN = *_SEARCHED, b"delivered", b"redriven", b"cut"
+_KEYED_BY = b"task", b"args", b"kwargs", b"key", b"once", b"id"  # As in the entry.
+_KEY_NOT_KEPT = b"ERR A history does not keep this group's key-field: search by text"
 
 
 class ScanHistory(Scan):
     """The records that pass a filter, newest first. A rank is MAX_ID less the ID."""
+
+    def read_key_field(self, group: Group | None) -> None:
+        super().read_key_field(group)
+        if self._key_field and self._key_field not in _KEYED_BY:
+            raise CommandError(_KEY_NOT_KEPT)
 
     def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:  # noqa: ARG002
         newest = MAX_ID - start
@@ -51,6 +60,12 @@ class ScanHistory(Scan):
             return True
         self.work += len(_SEARCHED) * len(record)
         return any(self._has_text(value_of(record, name)) for name in _SEARCHED)
+
+    def _has_key(self, entry: bytes, key: bytes) -> bool:
+        is_long = len(key) > RECORD_VALUE_BYTES
+        if not super()._has_key(entry, cut_value(key) if is_long else key):
+            return False
+        return is_long == (self._key_field in value_of(entry, b"cut").split())
 
     def _has_id(self, entry: bytes) -> bool:
         return super()._has_id(entry) or self._text == value_of(entry, b"entry")

@@ -11,9 +11,10 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from felixresp.commands.error_texts import NO_KEY_FIELD, CommandError
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups.cancelling import kept_entry
+from felixresp.engine.groups.cancelling import kept_entry, kept_key
 from felixresp.engine.groups.dlq.reasons import pattern_id, pattern_of
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.intervention import (
@@ -26,7 +27,7 @@ from felixresp.engine.groups.intervention import (
     job_reason,
     job_state,
 )
-from felixresp.engine.groups.lanes.fields import value_of
+from felixresp.engine.groups.lanes.fields import lane_key, value_of
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.scheduling.schedule import Page
 from felixresp.engine.streams.nodes import Node, View, decode_fields
@@ -57,6 +58,7 @@ class Filter(NamedTuple):
     reasons: bool = False  # Whether it reads them in every state.
     is_id: bool = False  # The text is the whole value of an ID field.
     escaped: bytes = b""  # A second spelling of the text.
+    key: bytes | None = None  # The whole value of the group's key field.
 
 
 def task_of(entry: bytes) -> bytes:
@@ -66,6 +68,18 @@ def task_of(entry: bytes) -> bytes:
 def is_of_task(entry: bytes, task: bytes) -> bool:
     task = task[:_TASK_BYTES]
     return task in entry and task == task_of(entry)
+
+
+def key_field_of(group: Group | None) -> bytes:
+    """Return the field that the option KEY compares. Raises CommandError."""
+    if group is None or group.limits is None or not group.limits.key_field:
+        raise CommandError(NO_KEY_FIELD)
+    return group.limits.key_field
+
+
+def may_have_key(payload: bytes | None, key: bytes | None) -> bool:
+    """Rule out a node by one search of its payload, if that is in memory."""
+    return not key or payload is None or b"\n%b\r" % key in payload
 
 
 class Scan:
@@ -78,14 +92,21 @@ class Scan:
         self.work = 0
         self.wanted = count  # Jobs still to be found.
         self._state = state
-        self._text, self._task, self._pattern, reasons, self._is_id, escaped = filter_
-        self._escaped = escaped
+        self._text, self._task, self._pattern, reasons, self._is_id, *_ = filter_
+        self._escaped = filter_.escaped
+        self._key = filter_.key
+        self._key_field = b""
         # A short ID, such as an order's number, is part of some value in every node.
         self._in_payload = b"\n%b\r" % self._text if self._is_id else self._text
         self._reads_reasons = reasons or state in (RETRYING, SUSPENDED, DEAD)
         self._has_pattern: dict[bytes, bool] = {}  # By reason.
         self._next_pending = -1  # Kept, as finding it may pass over many ended IDs.
         self._sorted: list[EntryID] | None = None
+
+    def read_key_field(self, group: Group | None) -> None:
+        """Call this before each step, as settings may change. Raises CommandError."""
+        if self._key is not None:
+            self._key_field = key_field_of(group)
 
     def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:
         """Visit one node from ``start`` on. Raises NotResident before moving."""
@@ -96,7 +117,8 @@ class Scan:
             return ()
         node, jobs = stream.nodes[at], []
         has_reasons = self._reads_reasons and self._may_have_reasons(group, node)
-        if self._may_have_text(stream, node) or has_reasons:
+        may_match = self._may_have_text(stream, node) or has_reasons
+        if may_match and may_have_key(node.payload, self._key):
             view = stream.view(node)
             for position in range(view.position(start), node.count):
                 id_ = view.ids[position]
@@ -171,6 +193,8 @@ class Scan:
         self.work += _ENTRY_COST + len(reason)
         if self._task is not None and not is_of_task(entry, self._task):
             return False
+        if self._key is not None and not self._has_key(entry, self._key):
+            return False
         if self._pattern is not None and reason not in self._has_pattern:
             self.work += PATTERN_COST
             pattern = pattern_of(reason)
@@ -187,6 +211,9 @@ class Scan:
     def _has_text(self, data: bytes) -> bool:
         return has_text(data, self._text, self._escaped)
 
+    def _has_key(self, entry: bytes, key: bytes) -> bool:
+        return key == value_of(entry, self._key_field)
+
     def _has_id(self, entry: bytes) -> bool:
         return self._text == value_of(entry, b"id")
 
@@ -202,15 +229,21 @@ class Scan:
 class ScanCancelling(Scan):
     """The cancelling jobs that pass a filter, by ID. They are in no node."""
 
+    _lane_key = b""  # Of the job being visited, whose entry has lost its key field.
+
     def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:  # noqa: ARG002
         id_ = self._lowest(group, start)
         self.position = id_ + 1 if id_ < MAX_ID else None
         self.work += _ENTRY_COST
         entry = kept_entry(group, id_)
+        self._lane_key = kept_key(group, id_) if group else b""
         if entry is None or not self._matches(entry):
             return ()
         self.wanted -= 1
         return [Job(id_, entry)]
+
+    def _has_key(self, entry: bytes, key: bytes) -> bool:  # noqa: ARG002
+        return lane_key(key) == self._lane_key
 
 
 class ScanByTicket(Scan):
@@ -223,7 +256,8 @@ class ScanByTicket(Scan):
             self.position = None
             return ()
         page, jobs = pages[at], []
-        if self._may_have_text(stream, page.node):
+        may_match = self._may_have_text(stream, page.node)
+        if may_match and may_have_key(page.node.payload, self._key):
             view = View(page.node)
             jobs = [
                 Job(view.ids[position], view.entry(position), page.dues[position])

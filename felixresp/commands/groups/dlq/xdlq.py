@@ -274,7 +274,7 @@ ROWS: tuple[Row, ...] = (
     container("XDLQ", "stream", "0.1.0", "Manages a group's dead-letter queue."),
     Row("XDLQ|DISCARD key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
         " [REASONCONTAINS text] [PATTERN pattern]"
-        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name] [KEY name]"
         " [LIMIT count] [DRYRUN]>",
         discard, -5, "write @stream @manage", one_key("RW delete", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
@@ -285,26 +285,26 @@ ROWS: tuple[Row, ...] = (
         "stream", "0.1.0", "O(1)", "Counts a group's dead letters."),
     Row("XDLQ|LIST key group [start end] [COUNT count] [REASON prefix]"
         " [REASONIS text] [REASONCONTAINS text] [PATTERN pattern]"
-        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name]",
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name] [KEY name]",
         list_, -4, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
         "Lists a group's dead letters with their causes, by ID."),
     Row("XDLQ|REASONS key group [BYPATTERN] [COUNT count] [REASON prefix]"
         " [REASONIS text] [REASONCONTAINS text] [PATTERN pattern]"
-        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name]",
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name] [KEY name]",
         reasons, -4, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.2.0", "O(N) where N is the number of dead letters",
         "Counts a group's dead letters by reason, or by its pattern."),
     Row("XDLQ|REDRIVE key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
         " [REASONCONTAINS text] [PATTERN pattern]"
-        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name] [KEY name]"
         " [LIMIT count] [DRYRUN]>",
         redrive, -5, "write @stream @manage", one_key("RW update", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
         "Moves dead letters back into the queue, with their attempts reset."),
     Row("XDLQ|SCAN key group cursor [COUNT count] [REASON prefix] [REASONIS text]"
         " [REASONCONTAINS text] [PATTERN pattern]"
-        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name]",
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [TASK name] [KEY name]",
         scan, -5, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.2.0", "O(N) where N is the number of dead letters read",
         "Returns a page of dead letters with their entries, newest first."),

@@ -8,13 +8,14 @@ from dataclasses import dataclass
 from felixresp.commands.args import Args
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.groups.reason_patterns import REASONS_PER_STEP
-from felixresp.commands.groups.xjob_scan import is_of_task
+from felixresp.commands.groups.xjob_scan import is_of_task, may_have_key
 from felixresp.engine.groups.dlq.dead_letters import (
     TOO_LATE_MS,
     DeadLetter,
     note_patterns,
 )
 from felixresp.engine.groups.dlq.reasons import pattern_id
+from felixresp.engine.groups.lanes.fields import value_of
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.text.spellings import has_text, kept_spelling
 
@@ -29,6 +30,7 @@ OPTIONS = frozenset(
         b"UNTIL",
         b"TEXT",
         b"TASK",
+        b"KEY",
     )
 )
 _PATTERNS_PER_STEP = 1000
@@ -49,6 +51,8 @@ class Filters:
     text: bytes | None = None  # Substring of a field name or value.
     escaped: bytes = b""  # A second spelling of the text.
     task: bytes | None = None
+    key: bytes | None = None
+    key_field: bytes = b""  # The group's; a scan sets it for each step.
 
     def read(self, option: bytes, args: Args) -> None:
         """Parse the value of one filter option. Raises CommandError."""
@@ -74,12 +78,14 @@ class Filters:
             self.text = text
         elif option == b"TASK":
             self.task = args.bytes()
+        elif option == b"KEY":
+            self.key = args.bytes()
         else:
             raise CommandError(SYNTAX)
 
     @property
     def reads_entries(self) -> bool:
-        return self.text is not None or self.task is not None
+        return self.text is not None or self.task is not None or self.key is not None
 
     def count_for_step(self, letters: list[DeadLetter], needs_patterns: bool) -> int:
         """How many of the letters one step takes. It is slow to search a reason, and to
@@ -99,7 +105,7 @@ class Filters:
         return len(letters)
 
     def pick(self, letters: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
-        """Apply every filter except TEXT and TASK, which need the entries."""
+        """Apply every filter except TEXT, TASK and KEY, which need the entries."""
         if self.reason or self.reason_is is not None or self.reason_part:
             # Reasons repeat, so test each distinct one once.
             distinct = {letter.reason for letter in letters}
@@ -120,15 +126,19 @@ class Filters:
         return self.reason_part in reason
 
     def may_find(self, entries: bytes | None) -> bool:
-        """Whether TEXT may occur in a node's payload; True if that is not in memory."""
-        return entries is None or self._has_text(entries)
+        """Whether TEXT and KEY may occur in a node's payload, if that is in memory."""
+        if entries is None:
+            return True
+        return self._has_text(entries) and may_have_key(entries, self.key)
 
     def finds(self, entry: bytes | None) -> bool:
-        """Whether a raw entry passes TEXT and TASK; None is a deleted entry."""
+        """Whether a raw entry passes TEXT, TASK and KEY; None is a deleted entry."""
         # Only a prefilter: the raw entry includes its ID and lengths.
         if entry is None or not self._has_text(entry):
             return False
         if self.task is not None and not is_of_task(entry, self.task):
+            return False
+        if self.key is not None and self.key != value_of(entry, self.key_field):
             return False
         return not self.text or any(self._has_text(one) for one in decode_fields(entry))
 

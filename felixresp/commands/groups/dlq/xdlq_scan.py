@@ -18,6 +18,7 @@ from typing import Any
 
 from felixresp.commands.context import Context
 from felixresp.commands.groups.dlq.xdlq_filters import Filters
+from felixresp.commands.groups.xjob_scan import key_field_of
 from felixresp.engine.groups.dlq.dead_letters import (
     TOO_LATE_MS,
     DeadLetter,
@@ -70,6 +71,8 @@ class Scan:
         """Return up to ``limit`` more letters that pass the filters, possibly none.
         Returns no more than can be read for ``needed`` within one step."""
         letters, filters, stream = group.dead_letters, self._filters, group.stream
+        if filters.key is not None:
+            filters.key_field = key_field_of(group)
         batch = self._next(letters, limit)
         found = filters.pick(batch)
         if not filters.reads_entries:
@@ -147,8 +150,8 @@ def named(ids: Sequence[EntryID]) -> Scan:
 def _by_entry(
     letters: Sequence[DeadLetter], filters: Filters, stream: Stream, nodes: list[Node]
 ) -> Iterator[DeadLetter]:
-    """Yield the letters whose entries pass TEXT and TASK. A quick search of each
-    node's payload for TEXT rules out most of them."""
+    """Yield the letters whose entries pass TEXT, TASK and KEY. A quick search of each
+    node's payload rules out most of them."""
     likely = [node for node in nodes if filters.may_find(node.payload)]
     for letter in letters if likely else ():
         is_likely = any(node.first <= letter.id <= node.last for node in likely)

@@ -83,15 +83,19 @@ def _redrives(group: Group, id_: EntryID) -> int:
     return letter.redriven if letter else 0
 
 
+def cut_value(value: bytes) -> bytes:
+    """Return what a record keeps of a long value. Half a character would break a
+    client that decodes its replies."""
+    return value[:RECORD_VALUE_BYTES].decode("utf-8", "ignore").encode()
+
+
 def _capped(values: list[tuple[bytes, bytes]]) -> list[bytes]:
     """Leave out the empty values, cut the long ones, and name those in ``cut``."""
     record: list[bytes] = []
     cut: list[bytes] = []
     for name, value in values:
         if len(value) > RECORD_VALUE_BYTES:
-            # Half a character would break a client that decodes its replies.
-            start = value[:RECORD_VALUE_BYTES].decode("utf-8", "ignore")
-            record += [name, start.encode()]
+            record += [name, cut_value(value)]
             cut.append(name)
         elif value:
             record += [name, value]
