@@ -34,6 +34,7 @@ SUBCOMMANDS = {
     "tasks": Subcommand("admin.tasks", "show which tasks fail or are slow"),
     "explain": Subcommand("admin.explain", "explain what blocks a queue, group or job"),
     "jobs": Subcommand("jobs.command", "list, count, run, cancel or enqueue jobs"),
+    "keys": Subcommand("reports.keys", "list a queue's keys, largest backlog first"),
     "pause": Subcommand("jobs.pausing:PAUSE", "stop delivering a queue's jobs"),
     "resume": Subcommand("jobs.pausing:RESUME", "deliver a paused queue's jobs again"),
     "dead": Subcommand("admin.dead", "list, show, redrive or discard dead letters"),

@@ -17,6 +17,8 @@ from felixresp.client.url import BadUrl, ServerUrl, own_url
 from felixresp.clock import SystemClock, seconds
 from felixresp.system.processes import end_on_hangup
 from felixresp.text.escaping import printable
+from felixresp.tools.display import keys
+from felixresp.tools.display.bulk import is_too_old
 from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.queues.lookup import check_shards
@@ -99,7 +101,9 @@ def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:
         reason = str(error)
     except ReplyError as error:
         reason = printable(str(error).encode())
-        if any(phrase in reason.lower() for phrase in _UNKNOWN):
+        if getattr(args, "job_key", None) is not None and is_too_old(error):
+            reason = keys.TOO_OLD
+        elif any(phrase in reason.lower() for phrase in _UNKNOWN):
             text = reason.partition(", with args")[0]
             reason = f"the server is not felixresp, or is too old: {text}"
     return fail(reason)

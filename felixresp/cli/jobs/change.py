@@ -30,7 +30,9 @@ _SUMMARIES = {
     "cancel": "delete unfinished jobs; --kill also ends their code",
     "dead-letter": "move retrying or scheduled jobs to the dead-letter queue",
 }
-_ONE_WAY = "name one job, or else select jobs: by --task, --pattern, --text or --all"
+_ONE_WAY = (
+    "name one job, or else select jobs: by --task, --key, --pattern, --text or --all"
+)
 _EPILOG = """
 examples:
   felixresp jobs {0} mail 1797906491730-0

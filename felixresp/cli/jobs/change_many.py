@@ -62,7 +62,7 @@ def change_matching(server: Client, queue: QueueGroup, args: Namespace) -> int:
     try:
         complete(server, selection)
     except ReplyError as error:
-        if "dead" not in states or not bulk.is_too_old(error):
+        if args.job_key or "dead" not in states or not bulk.is_too_old(error):
             raise
         listing = hint("dead list", queue.key, queue.group)
         msg = (

@@ -21,6 +21,7 @@ def add_filters(
     task = parser.add_mutually_exclusive_group()
     task.add_argument("--task", metavar="NAME", help="only jobs of this task")
     task.add_argument("--no-task", action="store_true", help="only jobs without a task")
+    add_key(parser, "only jobs with exactly this key")
     reason = parser.add_mutually_exclusive_group()
     reason.add_argument(
         "--pattern",
@@ -36,10 +37,18 @@ def add_filters(
     )
 
 
+def add_key(parser: _ActionsContainer, help_: str) -> None:
+    """Add ``--key`` as ``args.job_key``, because ``args.key`` is the queue."""
+    parser.add_argument(
+        "--key", dest="job_key", type=os.fsencode, metavar="KEY", help=help_
+    )
+
+
 def read_filter(args: Namespace) -> Filter:
     task = "" if args.no_task else args.task
     pattern = "" if args.no_reason else args.pattern
-    return Filter(encoded(args.text or None), encoded(task), encoded(pattern))
+    text = encoded(args.text or None)
+    return Filter(text, encoded(task), encoded(pattern), key=args.job_key)
 
 
 def encoded(value: str | None) -> bytes | None:
@@ -49,12 +58,19 @@ def encoded(value: str | None) -> bytes | None:
 def refuse_empty_filters(args: Namespace, *others: str) -> None:
     """Raise FatalError for a filter without a value, as an unset variable gives.
     ``others`` are the names in ``args`` of the command's further filters."""
+    refuse_empty_key(args)
     for name in ("task", "pattern", "text", *others):
         value = getattr(args, name)
         if value is not None and not value.strip():
             flag, instead = name.replace("_", "-"), _INSTEAD.get(name, "leave it out")
             msg = f"nothing was changed: --{flag} is empty; give a value, or {instead}"
             raise FatalError(msg)
+
+
+def refuse_empty_key(args: Namespace) -> None:
+    if args.job_key == b"":
+        msg = "nothing was changed: --key is empty; is a variable not set?"
+        raise FatalError(msg)
 
 
 def refuse_empty_ids(*ids: str | None) -> None:

@@ -44,6 +44,7 @@ examples:
   felixresp jobs list mail
   felixresp jobs list mail --state scheduled --count 100
   felixresp jobs list mail --state retrying --task shop.send
+  felixresp jobs list hooks --key customer-7
   felixresp jobs list mail --text ann@example.com
   felixresp jobs list mail --state succeeded --text ann@example.com
 
@@ -137,6 +138,8 @@ def _mention_succeeded(
         given: dict[str, Any] = {name: value for name, value in flags.items() if value}
         if filter_.task == b"":
             given["no_task"] = True
+        if filter_.key is not None:
+            given["key"] = filter_.key
         command = hint("jobs list", queue.key, queue.group, state=SUCCEEDED, **given)
         note(f"{_NOT_SEARCHED}: {command}")
     elif queue.is_of_tasks:
@@ -185,7 +188,7 @@ def _scan(
         while not scan.is_done:
             server.run(scan.step())
     except ReplyError as error:
-        if state == SUCCEEDED and is_too_old(error):
+        if state == SUCCEEDED and filter_.key is None and is_too_old(error):
             raise FatalError(NEEDS_UPGRADE) from None
         raise
     return scan.jobs

@@ -13,6 +13,7 @@ from felixresp.cli.output.terminal import Terminal
 from felixresp.text.escaping import printable
 from felixresp.text.formatting import counted, number, timestamp
 from felixresp.tools.display.explanations import pattern_line
+from felixresp.tools.display.keys import with_key
 from felixresp.tools.queries.bulk.action import STATES_OF
 from felixresp.tools.queries.bulk.survey import Summary, Survey
 from felixresp.tools.queries.connection import Client
@@ -61,7 +62,8 @@ def _run(server: Client, args: Namespace) -> int:
         for group in summary.groups:
             print(json_line(group))
         return 0
-    print(f"{counted(summary.count, f'{args.state} job')} in {queue_name(queue)}")
+    jobs = counted(summary.count, f"{args.state} job")
+    print(f"{jobs}{with_key(args.job_key)} in {queue_name(queue)}")
     if not (groups := summary.groups[:_SHOWN]):
         explain_no_match(summary.filter)
         return 0

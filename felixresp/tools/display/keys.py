@@ -34,6 +34,13 @@ def own_limits(row: KeyRow) -> str:
     return ", ".join(text.format(number(count)) for text, count in limits if count)
 
 
+def with_key(key: bytes | None) -> str:
+    """Return the words that follow "jobs" if a filter has this key."""
+    if key is None:
+        return ""
+    return f" with key {printable(key)}" if key else " without a key"
+
+
 def refusal(error: object, subcommand: str = "") -> str:
     """Give the cause and the next step for the error of a request about keys.
 

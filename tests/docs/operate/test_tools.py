@@ -113,6 +113,19 @@ def test_redriving_workflows(shop, shell, heading, effects):
     assert shop.count("dead", "payments") == 1
 
 
+def test_operating_one_key(shop, shell):
+    shop.queue("hooks")
+    shop.ask("XGROUP CONFIG SET hooks workers key-field key")
+    ids = [shop.redis.xadd("hooks", {"key": key}) for key in ["c7"] * 300 + ["c70"] * 2]
+    shop.ask("XPOLL hooks workers web-1 COUNT 1")
+    failure = "DELAY", 3_600_000, "REASON", "ConnectionError: refused"
+    shop.ask("XNACK hooks workers FAIL IDS 1", ids[0], *failure)
+
+    shell.check(COMMANDS, "Operate one key")
+
+    assert shop.count("waiting", "hooks") == 2
+
+
 def test_a_list_is_shown(shop, shell):
     shop.redis.lpush("celery", *range(350))
 
