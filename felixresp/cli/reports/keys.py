@@ -20,6 +20,7 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.commands.groups.keys.rules import NAME_BYTES_MAX
 from felixresp.text.escaping import printable, reason_line
 from felixresp.text.formatting import counted, number
 from felixresp.tools.display.hints import hint
@@ -130,10 +131,15 @@ def _table(rows: Sequence[KeyRow], now: int) -> Iterator[str]:
     )
 
 
+def _can_be_named(key: bytes) -> bool:
+    """Tell whether --key can pause this key. A shell cuts it at a zero byte, and its
+    start could be another key."""
+    return 0 < len(key) <= NAME_BYTES_MAX and b"\0" not in key
+
+
 def _advice(queue: QueueGroup, rows: Sequence[KeyRow]) -> Iterator[str]:
     """Yield each command for the largest key that it applies to."""
-    # A shell cuts an argument at a zero byte, and the rest could be another key.
-    rows = [row for row in rows if b"\0" not in row.key]
+    rows = [row for row in rows if _can_be_named(row.key)]
     unpaused = [row for row in rows if row.partly_paused or not row.is_paused]
     for label, command, fitting in (
         ("List a key's jobs", "jobs list", [row for row in rows if row.backlog]),

@@ -92,6 +92,13 @@ def test_the_advised_commands_pause_and_resume(parts, call, key):
     assert [part.ask("XPOLL", "w")[0][0] for part in parts] == ids
 
 
+def test_a_key_that_is_too_long_to_pause_is_not_advised(hooks, call):
+    for key in ("u" * 1500, "u" * 1500, "c7"):
+        hooks.add(key)
+
+    assert "felixresp pause hooks workers --key c7 " in call("keys hooks")
+
+
 @pytest.mark.usefixtures("parts")
 def test_a_longer_pause_stands(call):
     pause = "pause hooks --key c7 --yes"
