@@ -20,13 +20,18 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.commands.groups.keys.rules import NAME_BYTES_MAX
 from felixresp.text.escaping import printable, reason_line
 from felixresp.text.formatting import counted, number
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.keys import PARTIAL, own_limits, refusal, waits_for
 from felixresp.tools.queries.connection import Client
-from felixresp.tools.queries.queues.keys import ROWS_MAX, KeyList, KeyRow, list_keys
+from felixresp.tools.queries.queues.keys import (
+    NAME_BYTES_MAX,
+    ROWS_MAX,
+    KeyList,
+    KeyRow,
+    list_keys,
+)
 from felixresp.tools.queries.queues.lookup import QueueGroup
 
 _DESCRIPTION = (

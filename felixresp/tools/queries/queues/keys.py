@@ -13,6 +13,7 @@ from felixresp.diagnosis.queues import sums
 from felixresp.tools.queries.queues import ask_each
 
 ROWS_MAX = 1000
+NAME_BYTES_MAX = 1000  # A longer key can have no rules.
 STATES = "waiting", "running", "retrying", "suspended"
 
 
