@@ -60,6 +60,8 @@ def deliveries(wire: Wire) -> Iterator[str]:
             yield from _cancelling(wire, f"{part}-cancelling")
         if wire.call("EXISTS", f"{part}-nodes"):  # Since 0.8.0.
             yield from _shared_nodes(wire, f"{part}-nodes")
+        if wire.call("EXISTS", f"{part}-rules"):  # Since 0.9.0.
+            yield from _key_rules(wire, f"{part}-rules")
         for key in (f"{part}-redriven", f"{part}-switched"):
             if wire.call("EXISTS", key):  # Since 0.6.0.
                 yield f"{key} delivers {_poll(wire, key)}"
@@ -103,6 +105,13 @@ def _shared_nodes(wire: Wire, key: str) -> Iterator[str]:
     while reply := wire.call(*read):
         for id_, fields in reply[0][1]:
             yield f"{key} delivers {id_} {sha256(b'|'.join(fields)).hexdigest()[:16]}"
+
+
+def _key_rules(wire: Wire, key: str) -> Iterator[str]:
+    yield f"{key} delivers {_poll(wire, key)}"
+    yield from ask(wire, f"XGROUP KEYS {key} g", key)
+    wire.call("XGROUP", "CONFIG", "RESET", key, "g", "key-rules")
+    yield f"{key} without rules delivers {sorted(_poll(wire, key))}"
 
 
 def _ids(wire: Wire, key: str) -> list[bytes]:

@@ -22,6 +22,7 @@ from tests.crash.failover.owners import FLAGS, VISIBILITY_MS
 from tests.crash.history import Event
 from tests.crash.load import Client, Load, read_final
 from tests.crash.report import Report
+from tests.crash.scheduling import key_rules
 from tests.crash.shards.clients import PlainClient
 from tests.shards.nodes import Node, key_in, owners
 from tests.support import quotas
@@ -36,8 +37,10 @@ from tests.support.server_process import (
 )
 from tests.support.sweeps import long_after
 from tests.support.waiting import until
+from tests.support.wire import Wire
 
 LAST_RELEASE = "eb14d7645da846fc35782f0c9af1b0b2867dd179"  # 0.8.0
+NO_KEY_RULES_RELEASE = "eb14d7645da846fc35782f0c9af1b0b2867dd179"  # 0.8.0
 NO_WINDOWS_RELEASE = "e06baec64e351abade676db7a79678ff44333c87"  # 0.4.0
 FORMAT_2_RELEASE = "ff5d7148b669812ea2ff1eca8b1a0e0d618f1056"  # 0.3.0
 FORMAT_1_RELEASE = "fbdb3e1934ca429b25f64cb1857f998a9551872b"  # 0.2.0
@@ -178,6 +181,30 @@ def test_the_last_release_takes_over_again_after_a_rollback(last, servers):
     servers.replace(first, last, kill=True)
 
     assert servers.violations() == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("store", ["local", "postgresql"])
+def test_a_rollback_delivers_paused_jobs_but_keeps_the_rules(store, request, tmp_path):
+    release, flags = wrapper_for(NO_KEY_RULES_RELEASE, tmp_path), [tmp_path / "data"]
+    if store == "postgresql":
+        flags += store_flags(request.getfixturevalue("database"))
+    with ServerProcess.start(*flags) as server, Wire(server.port) as wire:
+        rules = key_rules.fill(wire)
+        assert server.terminate() == 0
+
+    with ServerProcess.start(*flags, wrapper=release) as old, Wire(old.port) as wire:
+        assert key_rules.work(wire) == dict.fromkeys(key_rules.KEYS, key_rules.JOBS)
+        # That empties the rate's windows, and has this release store the settings.
+        for rate in ("none", f"9 {key_rules.HOUR_MS}"):
+            key_rules.xgroup(wire, "CONFIG SET", "key-rate", rate)
+        key_rules.add_jobs(wire)
+        wire.call("SAVE")
+        assert old.terminate() == 0
+    assert any("key-rules" in line for line in old.lines)
+
+    with ServerProcess.start(*flags) as server, Wire(server.port) as wire:
+        key_rules.check(wire, rules)
 
 
 @pytest.mark.slow

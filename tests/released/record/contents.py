@@ -32,6 +32,7 @@ def fill(wire: Wire, url: str) -> None:
     _leases(wire, "saved")
     _once_and_history(wire, "saved")
     _shared_nodes(wire, "saved")
+    _key_rules(wire, "saved")
     _large_entries(wire, dice)
     _do(wire, "XADD once IDMP producer order-1 * f v")
     _do(wire, "SETBIT bits 1000 1")
@@ -45,6 +46,7 @@ def fill(wire: Wire, url: str) -> None:
     _leases(wire, "journaled")
     _once_and_history(wire, "journaled")
     _shared_nodes(wire, "journaled")
+    _key_rules(wire, "journaled")
 
 
 def fill_rates(wire: Wire) -> None:
@@ -259,6 +261,18 @@ def _once_and_history(wire: Wire, part: str) -> None:
     _do(wire, f"XPOLL {key} g w COUNT 1")
     finish = f"XJOB FINISH {key} g {{{key}}}:felixresp-history 100 1-0"
     assert _do(wire, finish, '"paid"', "") == [1, None]
+
+
+def _key_rules(wire: Wire, part: str) -> None:
+    """A paused key, a timed pause, and a key with limits of its own."""
+    key, binary = f"{part}-rules", b"paused: \x00\xff" * 4
+    _group(wire, key, "key-field key")
+    _do(wire, f"XGROUP CONFIG SET {key} g key-rate", "1 86400000")
+    _do(wire, f"XGROUP PAUSEKEY {key} g", binary)
+    _do(wire, f"XGROUP PAUSEKEY {key} g timed FOR {3 * DECADE_MS}")
+    _do(wire, f"XGROUP LIMITKEY {key} g own INFLIGHT 3 RATE 2")
+    for number, name in enumerate((binary, "timed", "own", "own", "own"), 1):
+        _do(wire, f"XADD {key} {number}-0 key", name)
 
 
 def _shared_nodes(wire: Wire, part: str) -> None:
