@@ -29,6 +29,11 @@ _NOT_CLAIMED = (
     "some of its pending entries could not be claimed: if the group is paused, resume"
     " it there, then copy again"
 )
+_NO_KEY_RULES = (
+    "the target ignores its keys' pauses and own limits, and will deliver paused jobs:"
+    " copy to felixresp 0.9.0 or newer, or remove these rules in the source with XGROUP"
+    " CONFIG RESET <key> <group> key-rules"
+)
 _IN_MODE_LEASE = (
     "copied into mode lease, where claims expire and attempts are limited, unlike in"
     " Redis. For an existing application, start felixresp with --group-mode redis, run"
@@ -73,6 +78,7 @@ class GroupCopy:
             self._create_consumers(key, name)
             if both_felixresp:
                 self._configure(key, name, old)  # Claims need its visibility timeout.
+        self._copy_key_rules(key, name, old, new, restored=restored)
         is_paused = old.is_paused if restored else new is not None and new.is_paused
         if both_felixresp and is_paused:  # A paused group refuses XCLAIM.
             self._target.ask("XGROUP", "RESUME", key, name)
@@ -256,6 +262,29 @@ class GroupCopy:
         ]
         if changes:
             self._target.ask("XGROUP", "CONFIG", "SET", key, name, *changes)
+
+    def _copy_key_rules(
+        self,
+        key: bytes,
+        name: bytes,
+        old: GroupFacts,
+        new: GroupFacts | None,
+        *,
+        restored: bool,
+    ) -> None:
+        rules, present = old.key_rules, None if new is None else new.key_rules
+        if rules is None or rules == (present or b""):
+            return
+        if not self._applies_key_rules(key, name):
+            self._report.leave(key, _NO_KEY_RULES)
+        elif not restored:
+            self._target.ask("XGROUP", "CONFIG", "SET", key, name, "key-rules", rules)
+
+    def _applies_key_rules(self, key: bytes, name: bytes) -> bool:
+        """Tell whether the target applies rules. RESTORE succeeds even if not."""
+        if not self._target.is_felixresp:
+            return False
+        return b"key-rules" in pairs(self._target.ask("XGROUP", "DESCRIBE", key, name))
 
     def _copy_letters(self, key: bytes, name: bytes, old: GroupFacts) -> None:
         """Make the dead-letter queues match. The target's may also hold entries whose

@@ -9,6 +9,7 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from felixresp.cli.copy.paging import entry_pages
+from felixresp.client.errors import ReplyError, lacks_permission
 from felixresp.tools.queries.connection import Request, checked, packed
 from felixresp.tools.queries.endpoint import Endpoint, is_gone, is_unknown, pairs
 
@@ -43,6 +44,8 @@ class GroupFacts:
     # With lanes: the entries that wait in them, and those finished since the first.
     in_lanes: int = 0
     finished: int | None = None
+    # None where the server has no rules for keys. They are compared, not noted.
+    key_rules: bytes | None = field(default=None, repr=False)
 
     @property
     def progress(self) -> tuple[str | int, int]:
@@ -100,6 +103,13 @@ class StreamFacts:
             and (self.is_queue or self.length == noted.length + appended)
             and self.expire_ms == noted.expire_ms
             and all(groups.get(name) == was for name, was in noted.groups.items())
+        )
+
+    def has_key_rules_of(self, source: StreamFacts) -> bool:
+        rules = {name: group.key_rules or b"" for name, group in self.groups.items()}
+        return all(
+            group.key_rules is None or group.key_rules == rules.get(name)
+            for name, group in source.groups.items()
         )
 
     @property
@@ -265,6 +275,20 @@ def _describe_groups(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> 
             bool(description[b"paused"]),
         )
         facts.settings = pairs(description[b"settings"])
+        if (count := description.get(b"key-rules")) is not None:
+            # Without rules, the user needs no permission for XGROUP KEYS.
+            facts.key_rules = _read_key_rules(endpoint, key, name) if count else b""
+
+
+def _read_key_rules(endpoint: Endpoint, key: bytes, name: bytes) -> bytes:
+    (reply,) = endpoint.ask_all([("XGROUP", "KEYS", key, name, "RULES")])
+    if isinstance(reply, ReplyError) and lacks_permission(reply):
+        msg = (
+            "a group has paused or limited keys, which the user may not read on"
+            f" {endpoint.name}: grant +xgroup|keys, then copy again"
+        )
+        raise ReplyError(msg)
+    return b"" if is_gone(reply) else bytes(checked([reply])[0])
 
 
 def _count_finished(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> None:

@@ -72,4 +72,5 @@ def _streams(
         and key in new
         and facts.iids <= new[key].iids  # Otherwise the full copy reports the loss.
         and new[key].matches(notes[key].target)
+        and new[key].has_key_rules_of(facts)
     }
