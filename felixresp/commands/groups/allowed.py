@@ -17,6 +17,8 @@ ON_GROUP = (
     (b"discard", b"XDLQ DISCARD <key> <group> ALL"),
     (b"config", b"XGROUP CONFIG SET <key> <group> name value"),
     (b"nack", b"XNACK <key> <group> FAIL IDS 1 1-1"),
+    (b"pausekey", b"XGROUP PAUSEKEY <key> <group> name"),
+    (b"resumekey", b"XGROUP RESUMEKEY <key> <group> name"),
 )
 ON_JOBS = (
     (b"run", b"XJOB RUN <key> <group> 1-1"),

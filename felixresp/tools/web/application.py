@@ -20,14 +20,14 @@ from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.sessions import Sessions
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.metrics_endpoint import MetricsEndpoint
-from felixresp.tools.web.pages import bulk, dead_change, give_up, pausing
+from felixresp.tools.web.pages import bulk, dead_change, give_up, key_change, pausing
 from felixresp.tools.web.pages.cron import cron, run_now, run_question
 from felixresp.tools.web.pages.enqueue import enqueue, enqueue_form
 from felixresp.tools.web.pages.entry import entry
 from felixresp.tools.web.pages.job_change import change_job, job_question
 from felixresp.tools.web.pages.list_queue import list_queue
 from felixresp.tools.web.pages.overview import overview
-from felixresp.tools.web.pages.queue import jobs, letters, queue
+from felixresp.tools.web.pages.queue import jobs, keys, letters, queue
 from felixresp.tools.web.pages.search import search
 from felixresp.tools.web.pages.tasks import tasks
 from felixresp.tools.web.pages.workers import workers
@@ -93,6 +93,8 @@ _PAGES: Mapping[str, _PageBuilder] = {
     "tasks": tasks,
     "list": list_queue,
     "dead": letters,
+    "keys": keys,
+    "key": key_change.question,
     "entry": entry,
     "ask": _question,
     "jobs": jobs,
@@ -104,6 +106,7 @@ _CHANGES: Mapping[str, _PageBuilder] = {
     "cron-run": run_now,
     "do": _confirmed_change,
     "job": change_job,
+    "key": key_change.change,
     "select": bulk.select,
     "bulk": bulk.answer,
     "enqueue": enqueue,

@@ -45,11 +45,12 @@ def tab_link(
     key: bytes,
     group: bytes | None,
     state: str,
-    q: Value | None = None,
-    task: Value | None = None,
+    **kept: Value | None,
 ) -> str:
-    """Link to a queue's jobs in one state, with a text and a task to filter by."""
+    """Link to a queue's tab, with the filters ``q``, ``task`` and ``job_key``."""
     names = {"key": key, "group": group}
+    if state == "keys":
+        return link(root, "keys", {**names, "job_key": kept.get("job_key")})
     if state == "dead":
-        return link(root, "dead", {**names, "text": q, "task": task})
-    return link(root, "jobs", {**names, "state": state, "q": q, "task": task})
+        return link(root, "dead", {**names, "text": kept.pop("q", None), **kept})
+    return link(root, "jobs", {**names, "state": state, **kept})

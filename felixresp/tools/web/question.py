@@ -55,6 +55,12 @@ class Question:
     command: Command = ()  # Does the same in one stream.
     has_partitions: bool = False
 
+    @property
+    def shows_command(self) -> bool:
+        """A shell would cut a name at a zero byte, and so select other jobs."""
+        names = (word for word in self.command if isinstance(word, bytes))
+        return bool(self.command) and not any(b"\0" in name for name in names)
+
     def page(self, now: int) -> Page:
         return Page("question.html", {"question": self}, now)
 

@@ -43,6 +43,14 @@ class QueueView:
         return b"%d" % CELERY_FOLLOW_MAX_MS in marks
 
     @property
+    def has_keys(self) -> bool:
+        """Go by the settings, which a server of 0.8.0 tells too."""
+        settings = (one.settings for one in self.described.values())
+        return any(
+            one.get("key-field") and one.get("mode") != b"redis" for one in settings
+        )
+
+    @property
     def values(self) -> Mapping[str, bytes | None]:
         """The query values that name the queue."""
         return {"key": self.key, "group": self.name}

@@ -12,7 +12,7 @@ from felixresp.tools.web.links import Value, link
 from felixresp.tools.web.question import Link
 from felixresp.tools.web.visit import Visit, read_values
 
-_LABELS = {"dead": "Dead letters", "jobs": "Jobs", "workers": "Workers"}
+_LABELS = {"dead": "Dead letters", "jobs": "Jobs", "keys": "Keys", "workers": "Workers"}
 
 
 def back_value(route: str, query: Mapping[str, Value | None]) -> str:

@@ -185,7 +185,10 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
         "finished": 0,
         "finished-rate": "0",
         "blocked-since": 0,
-        "allowed": ["read", "ack", "pause", "redrive", "discard", "config", "nack"],
+        "allowed": [
+            *("read", "ack", "pause", "redrive", "discard", "config", "nack"),
+            *("pausekey", "resumekey"),
+        ],
         "allowed-on-jobs": ["run", "cancel", "enqueue"],
         "allowed-on-many-jobs": ["runmany", "cancelmany", "deadletter"],
         "keys": 0,

@@ -204,8 +204,8 @@ def test_describe_says_since_when_a_limit_is_reached(clocked: ClockedDriver) -> 
     [
         (
             "~* +@all",
-            "read ack pause redrive discard config nack run cancel enqueue"
-            " runmany cancelmany deadletter",
+            "read ack pause redrive discard config nack pausekey resumekey"
+            " run cancel enqueue runmany cancelmany deadletter",
         ),
         ("~* +@consume", "read ack nack"),
         ("~* +@consume -xnack +xdlq|redrive", "read ack redrive"),
@@ -213,7 +213,7 @@ def test_describe_says_since_when_a_limit_is_reached(clocked: ClockedDriver) -> 
         ("~* +xgroup|describe", ""),
         (
             "~* +@consume +@manage group:s/g",
-            "read ack pause redrive discard config nack run cancel"
+            "read ack pause redrive discard config nack pausekey resumekey run cancel"
             " runmany cancelmany deadletter",
         ),
     ],

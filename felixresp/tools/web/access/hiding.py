@@ -1,7 +1,8 @@
 """``--hide-arguments``: what the pages may ask the server, and see of its replies.
 
 Every request passes here, so no page holds what it must not show. Commands and fields
-that are not listed are refused or removed.
+that are not listed are refused or removed. A job's key is shown, so keys may be listed
+and filtered by.
 """
 
 from __future__ import annotations

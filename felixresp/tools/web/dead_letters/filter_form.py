@@ -7,6 +7,7 @@ from typing import Any
 
 from felixresp.tools.display import bulk
 from felixresp.tools.queries.bulk.filter import Filter
+from felixresp.tools.web.key_filter import has_empty_key, read_key
 from felixresp.tools.web.links import Value
 from felixresp.tools.web.visit import Visit
 
@@ -29,6 +30,8 @@ _HAS_NONE = {"task": "no_task", "pattern": "no_reason", "exactly": "empty_reason
 
 def has_unusable_filter(visit: Visit) -> bool:
     """Whether a filter is empty or mistyped, so that a change would take too much."""
+    if has_empty_key(visit):
+        return True
     usable = {
         name: bool(visit.name(name).strip()) for name in (*_TEXTS, *_HAS_NONE.values())
     }
@@ -56,6 +59,7 @@ def link_values(visit: Visit) -> dict[str, Any]:
         "contains": visit.text("contains"),
         "pattern": _name_or_none(visit, "pattern"),
         "task": _name_or_none(visit, "task"),
+        "job_key": read_key(visit),
         "cause": _choice(visit, "cause", CAUSES),
         "age": _choice(visit, "age", AGES),
         "text": visit.sought("text"),
@@ -71,6 +75,7 @@ def read_filter(visit: Visit, now: int) -> Filter:
     return Filter(
         text=values["text"].encode() or None,
         task=values["task"],
+        key=values["job_key"],
         pattern=values["pattern"],
         is_for_fields=True,
         reason_prefix=prefix.encode() or None,
@@ -90,6 +95,7 @@ def form_values(filter_: Filter) -> Mapping[str, Value | None]:
         "contains": (filter_.reason_contains or b"").decode(),
         "pattern": filter_.pattern,
         "task": filter_.task,
+        "job_key": filter_.key,
         "cause": filter_.cause,
         "text": (filter_.text or b"").decode(),
         "since": filter_.since_ms,

@@ -21,6 +21,7 @@ from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web import bulk_change
 from felixresp.tools.web.access.sessions import ACTIONS_MAX
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
+from felixresp.tools.web.key_filter import has_empty_key
 from felixresp.tools.web.links import Value
 from felixresp.tools.web.question import Example, Link, Question
 from felixresp.tools.web.queue_page.job_list import filter_values, read_filter
@@ -80,7 +81,7 @@ async def select(visit: Visit) -> Redirect | Message:
         return read_only(visit, "@manage")
     back = {**queue.values, "state": state, **filter_values(filter_)}
     given = (name for name in ("q", "task", "pattern") if name in visit.values)
-    if any(not visit.text(name).strip() for name in given):
+    if has_empty_key(visit) or any(not visit.text(name).strip() for name in given):
         text = "A filter is empty. Select the jobs again."
         return Redirect("jobs", back, Flash(_UNCHANGED, text, is_bad=True))
     selection = Selection(queue.keys, queue.group, [state], filter_)

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from felixresp.client.errors import ReplyError
 from felixresp.client.job_state import EVERYWHERE
 from felixresp.clock import seconds
+from felixresp.tools.display import keys
 from felixresp.tools.display.bulk import TOO_OLD, is_too_old
 from felixresp.tools.display.history import NEEDS_UPGRADE
 from felixresp.tools.queries.bulk import action
@@ -17,6 +18,7 @@ from felixresp.tools.queries.bulk.survey import Group, Summary
 from felixresp.tools.queries.changing import APPLIES
 from felixresp.tools.queries.history import read_history
 from felixresp.tools.queries.jobs import SUCCEEDED
+from felixresp.tools.web.key_filter import read_key
 from felixresp.tools.web.links import Value
 from felixresp.tools.web.queue_page.listing import Listing, is_sampled
 from felixresp.tools.web.queue_view import QueueView
@@ -27,6 +29,7 @@ SEARCH_S = 2.0  # Then the page shows what it has, and offers to search on.
 COUNT_S = 1.0  # The same for the counts by task and reason.
 SAMPLE = 1000
 _GROUPS_SHOWN = 30
+_UNSUPPORTED = "The filter is not supported"
 _UNFINISHED = "waiting", "scheduled", "running", "retrying", "suspended"
 # The server counts cancelling jobs as running.
 _LISTED = {"": EVERYWHERE, "running": ("cancelling", "running")}
@@ -39,7 +42,8 @@ def read_filter(visit: Visit) -> Filter:
         return visit.name(name) if name in visit.values else None
 
     text = visit.sought("q").strip().encode() or None
-    return Filter(text, value("task", "no_task"), value("pattern", "no_reason"))
+    task, pattern = value("task", "no_task"), value("pattern", "no_reason")
+    return Filter(text, task, pattern, key=read_key(visit))
 
 
 def _form_values(filter_: Filter) -> Mapping[str, Value | None]:
@@ -56,11 +60,12 @@ def filter_values(filter_: Filter) -> Mapping[str, Value | None]:
         "q": (filter_.text or b"").decode(),
         "task": filter_.task,
         "pattern": filter_.pattern,
+        "job_key": filter_.key,
     }
 
 
 def kept_by_tabs(filter_: Filter) -> Mapping[str, Value | None]:
-    return {name: filter_values(filter_)[name] for name in ("q", "task")}
+    return {name: filter_values(filter_)[name] for name in ("q", "task", "job_key")}
 
 
 def requested_state(visit: Visit, queue: QueueView) -> str:
@@ -73,13 +78,15 @@ def requested_state(visit: Visit, queue: QueueView) -> str:
     return "" if filter_ else next(busy, "waiting")
 
 
-def too_old(state: str, error: ReplyError) -> Message:
+def too_old(visit: Visit, state: str, error: ReplyError) -> Message:
     """Explain an error that comes from an older server, and raise any other."""
     if not is_too_old(error):
         raise error
+    if read_key(visit):
+        return Message(502, _UNSUPPORTED, f"{keys.TOO_OLD.capitalize()}.")
     if state == SUCCEEDED:
         return Message(502, "No history", f"{NEEDS_UPGRADE.capitalize()}.")
-    return Message(502, "The filter is not supported", f"{TOO_OLD.capitalize()}.")
+    return Message(502, _UNSUPPORTED, f"{TOO_OLD.capitalize()}.")
 
 
 async def read_jobs(visit: Visit, queue: QueueView, state: str, rows: int) -> Listing:
@@ -134,7 +141,8 @@ async def _summary(
         return None
     try:
         if filter_ or visit.text("count") or not is_sampled(queue, state):
-            return await _count(visit, queue, state, Filter(filter_.text))
+            ungrouped = Filter(filter_.text, key=filter_.key)
+            return await _count(visit, queue, state, ungrouped)
         return await _sample(visit, queue, state)
     except ReplyError as error:
         if not is_too_old(error):

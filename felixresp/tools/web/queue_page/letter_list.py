@@ -87,7 +87,7 @@ async def read_letters(visit: Visit, queue: QueueView) -> Listing:
         "skip": visit.skip,
         "rows": ROWS,
     }
-    kept = {"q": visit.text("text"), "task": filter_.task}
+    kept = {"q": visit.text("text"), "task": filter_.task, "job_key": filter_.key}
     return Listing("queue/letters.html", "dead", context, kept, is_busy=is_scanning)
 
 

@@ -22,7 +22,7 @@ class Listing:
     template: str
     state: str  # Empty for a search of all states.
     context: Mapping[str, object]
-    # The text and the task, which the tabs keep because every list can filter by them.
+    # The text, the task and the key, which the tabs keep.
     kept: Mapping[str, Value | None] = field(default_factory=dict)
     is_busy: bool = False  # A search or a count goes on with the next request.
 

@@ -36,6 +36,8 @@ def job_sign(state: str) -> Sign:
 def badge_sign(badge: Badge) -> Sign:
     """Return a queue's sign. A finding on dead or retrying jobs borrows theirs."""
     if badge.severity is not Severity.BAD:
+        if badge.step is NextStep.KEYS:
+            return Sign("hold", "paused")
         if badge.step is NextStep.LETTERS:
             return job_sign("dead")
         if badge.step is NextStep.RETRIES or badge.label == LABELS["failing"]:

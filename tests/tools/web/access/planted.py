@@ -25,6 +25,7 @@ class Secrets:
         self._tasks(url)
         self._stream("plain", {})
         self._stream("calls", {"task": "shop.call", "key": "a-key"})
+        self._keys()
         self._frameworks()
 
     def at(self, place: str) -> str:
@@ -91,6 +92,14 @@ class Secrets:
             word for pair in self._fields(f"{key}-cron", own).items() for word in pair
         )
         ask("XCRON", "SET", key, "yearly", "@yearly", "FIELDS", *words)
+
+    def _keys(self) -> None:
+        """The value of a key-field is shown, whatever the field's name."""
+        self._ask("XGROUP CREATE keyed g 0 MKSTREAM")
+        self._ask("XGROUP CONFIG SET keyed g key-field tenant")
+        self._redis.xadd("keyed", {"tenant": "a-tenant", "body": self.at("keyed")})
+        self._ask("XGROUP PAUSEKEY keyed g a-tenant")
+        self._ask("XGROUP DESCRIBE keyed g")  # Reads ahead, as a timer would.
 
     def _frameworks(self) -> None:
         at, redis = self.at, self._redis

@@ -127,6 +127,8 @@ def test_no_route_shows_a_secret(hiding, secrets):
     assert found.refused == []  # No link or form leads to what cannot work.
     shown = "a-key", "a-name", "a-step", "an-error", "celery.task", "SidekiqJob", "s-1"
     assert [word for word in shown if word not in found.text] == []
+    assert "Key “a-tenant” is paused, with 1 job." in found.text
+    assert "1 waiting job for key “a-tenant”" in found.text
 
 
 SEARCHES = [
@@ -137,6 +139,10 @@ SEARCHES = [
     "/dead?key=calls&contains={}",
     "/dead?key=calls&reason={}",
     "/entry?key=calls&group=g&id={}",
+    "/jobs?key=keyed&typed_key={}",
+    "/jobs?key=calls&typed_key={}",
+    "/dead?key=calls&typed_key={}",
+    "/keys?key=keyed&typed_key={}",
     "/workers?q={}",
     "/?q={}",
 ]
@@ -160,7 +166,7 @@ def test_a_search_for_a_secret_is_answered_as_one_for_nothing(hiding, secrets):
 
     for path in SEARCHES + REFUSED:
         nothing = answer(path, "nowhere")
-        for word in MARK, secrets.at("calls-waiting-unique"):
+        for word in MARK, secrets.at("calls-waiting-unique"), secrets.at("keyed"):
             assert answer(path, word) == nothing, path
         assert (nothing[0] == 403) == (path in REFUSED), path
         assert "Arguments hidden" in nothing[1]

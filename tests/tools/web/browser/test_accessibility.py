@@ -33,6 +33,8 @@ PATHS = (
     f"entry?{MAIL}&id={{dead}}",
     f"entry?{MAIL}&id={{succeeded}}",
     f"entry?{ALBUMS}&id={{suspended}}",
+    "keys?key=hooks",
+    "jobs?key=hooks&job_key=c7",
     "search?q=ann",
     "tasks",
     "tasks?key=mail&task=send",
@@ -70,6 +72,10 @@ def ids(server: ServerProcess) -> Iterator[Mapping[str, str]]:
         with Redis(HOST, server.port) as raw:
             bury(raw, "events", "billing", ["no invoice"], {"event": "paid"})
         redis.xgroup_create("events", "audit", 0)
+        redis.xgroup_create("hooks", "g", 0, mkstream=True)
+        redis.execute_command("XGROUP CONFIG SET hooks g key-field k")
+        redis.xadd("hooks", {"k": "c7"})
+        redis.execute_command("XGROUP PAUSEKEY hooks g c7")
         yield found
 
 

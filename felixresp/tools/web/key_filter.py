@@ -1,0 +1,19 @@
+"""The key of jobs that a request names. The parameter ``key`` is the queue's name.
+
+Links and hidden fields have ``job_key``, which is encoded as a name. An input sends
+``typed_key``, which is taken as it is. Spaces are part of a key.
+"""
+
+from __future__ import annotations
+
+from felixresp.tools.web.visit import Visit
+
+
+def read_key(visit: Visit) -> bytes | None:
+    return visit.text("typed_key").encode() or visit.name("job_key") or None
+
+
+def has_empty_key(visit: Visit) -> bool:
+    """Tell whether the filter is given but empty, so that a change would take all."""
+    is_given = "job_key" in visit.values or "typed_key" in visit.values
+    return is_given and read_key(visit) is None
