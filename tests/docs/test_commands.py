@@ -33,7 +33,7 @@ FIELDS = {
         cursor head tail pending-above-cursor blocked-by waits-for id state present
         attempts deliveries first-delivered consumer user until last-reason history
         consumer began lasted ended reason key behind renewed died-together
-        advised-backoff retention held-by group id
+        advised-backoff key-paused retention held-by group id
         state""",
     "XOVERVIEW": """
         now streams states matching waiting in-work oldest added-rate finished-rate
@@ -44,10 +44,11 @@ FIELDS = {
         consumers longest-run longest-run-id failing-since failing-id suspended
         ran-twice advised-timeout mode last-recovery failing-deliveries died-together
         advised-backoff first-wait overdue-run backlog-time late-ms failing-ms
-        also-blocked-by keys-blocked-by lapsed has-suspects group-count
+        also-blocked-by keys-blocked-by lapsed has-suspects has-keys unseen paused-keys
+        paused-jobs paused-waiting paused-retrying largest-paused group-count
         scheduled next-due cron-schedules retention held-by group id state due-field
         unique-field max-backlog first-wait overdue-run scheduled first-wait
-        overdue-run""",
+        overdue-run paused-keys paused-jobs""",
     "XGROUP DESCRIBE jobs workers": """
         head cursor tail lag backlog in-flight claimed delayed owed dead-letters
         redriven oldest-pending id age state holder attempts next-deadline blocked-by
@@ -55,7 +56,7 @@ FIELDS = {
         visibility-learned settings state since finished finished-rate blocked-since
         allowed allowed-on-jobs allowed-on-many-jobs
         keys keys-ready unseen expired suspended
-        visibility-set chosen-settings measured history-length""",
+        visibility-set chosen-settings measured history-length key-rules""",
     "XGROUP WORKERS jobs workers": (
         "name holds oldest attempts since until last-poll connected"
     ),

@@ -70,6 +70,7 @@ def group_row(ctx: Context, status: GroupStatus, now_ms: int) -> Iterator[_Pair]
     yield b"advised-backoff", advised_backoff(group, death)
     yield from _delays(status, now_ms)
     yield b"has-keys", int(bool(settings.group_key_field))
+    yield b"unseen", lanes.unseen
     yield from _paused_keys(status.paused_keys)
 
 

@@ -610,7 +610,7 @@ def test_rows_are_maps_in_resp3(many: Driver) -> None:
 
     assert wire.startswith(b"%16\r\n$3\r\nnow\r\n:")
     assert b"$4\r\nrows\r\n*1\r\n%23\r\n$3\r\nkey\r\n$2\r\nk2\r\n" in wire
-    assert b"$6\r\ngroups\r\n*1\r\n%49\r\n$4\r\nname\r\n" in wire
+    assert b"$6\r\ngroups\r\n*1\r\n%50\r\n$4\r\nname\r\n" in wire
 
 
 def test_a_row_has_its_twenty_worst_groups(clocked: ClockedDriver) -> None:

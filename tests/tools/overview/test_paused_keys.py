@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from felixresp.diagnosis.notes import paused_keys
+from felixresp.diagnosis.overview import Group
 from felixresp.engine.groups.stored.eviction import evict_idle_groups
 from felixresp.engine.rates import MINUTE_MS
 from tests.commands.groups.test_xoverview import group
@@ -70,6 +72,8 @@ def test_neither_a_rebuild_nor_an_idle_group_raises_an_alarm():
     idle.drop_lanes()
 
     assert figures(driver) == ("runs", 0, 0)
+    partial = Group(paused_keys=1, unseen=group(driver)["unseen"])
+    assert paused_keys(partial) == "1 key is paused, with 0 jobs counted so far."
 
 
 @pytest.mark.parametrize(("live", "state"), [("b", "runs"), ("bbb", "behind")])

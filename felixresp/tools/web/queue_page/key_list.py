@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
-from felixresp.commands.groups.keys.rules import NAME_BYTES_MAX
 from felixresp.tools.display import keys
-from felixresp.tools.queries.queues.keys import ROWS_MAX, STATES, KeyList, list_keys
+from felixresp.tools.queries.queues.keys import (
+    NAME_BYTES_MAX,
+    ROWS_MAX,
+    STATES,
+    KeyList,
+    list_keys,
+)
 from felixresp.tools.web.key_filter import read_key
 from felixresp.tools.web.queue_page.listing import Listing
 from felixresp.tools.web.queue_view import QueueView
