@@ -82,6 +82,7 @@ nav:
           - guides/tasks.md
           - guides/workflows.md
           - guides/rate-limited-api.md
+          - guides/webhooks.md
           - guides/testing.md
           - guides/running-workers.md
           - guides/monitoring-workers.md
@@ -124,6 +125,7 @@ nav:
           - reference/python/app.md
           - reference/python/task.md
           - reference/python/job.md
+          - reference/python/key.md
           - reference/python/context.md
           - reference/python/errors.md
           - reference/python/testing.md

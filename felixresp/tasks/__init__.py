@@ -27,6 +27,7 @@ from felixresp.tasks.errors import (
     WorkerLost,
 )
 from felixresp.tasks.job import Job, JobStatus
+from felixresp.tasks.key import Key, KeyStatus
 from felixresp.tasks.message import Message, TaskContext, current_job
 from felixresp.tasks.outbox.table import outbox_sql
 from felixresp.tasks.retries import Backoff
@@ -41,6 +42,8 @@ __all__ = [
     "JobCancelled",
     "JobFailed",
     "JobStatus",
+    "Key",
+    "KeyStatus",
     "Message",
     "QueueFull",
     "ResultExpired",

@@ -145,6 +145,9 @@ def mail(admin):
         ask(f"XADD busy {number}-0 task shop.send")
     ask("XPOLL busy workers w1 COUNT 2")
     ask("XNACK busy workers FAIL IDS 1 3-0 DELAY 60000 REASON later")
+    ask("XGROUP CREATE hooks workers 0 MKSTREAM")
+    ask("XGROUP CONFIG SET hooks workers key-field key")
+    ask("XADD hooks * task deliver key c7")
     ask("XCFGSET busy DUE-FIELD due")
     ask("XADD busy * task shop.send due +3600000")
     ask("XCRON", "SET", "busy", "nightly", "0 3 1 1 *", "FIELDS", "task", "shop.send")
@@ -428,12 +431,13 @@ def test_the_tools_show_everything(server, admin, tools, mail, user):
         ),
         *(f"entry?{dead}&id={mail}", f"entry?{busy}&id=2-0", f"jobs?{busy}"),
         *("search?q=2-0", "workers", "cron", "tasks"),
-        "list?key=celery",
+        *("list?key=celery", "keys?key=hooks&group=workers"),
     ]
     commands = [
         *("queues", "explain busy", "explain busy workers", "explain busy workers 3-0"),
         *("jobs list busy", "jobs show busy 4-0", "dead list mail"),
         f"jobs show albums {parent}",
+        *("keys hooks", "jobs list hooks --key c7"),
     ]
 
     with Reader(server.url) as reader:
@@ -497,6 +501,7 @@ def test_ops_changes_jobs(server, admin, tools):
         *("dead redrive mail senders --all", "jobs run busy 3-0"),
         *("jobs cancel busy 4-0", "jobs enqueue busy shop.send"),
         *("pause busy", "resume busy"),
+        *("pause hooks --key c7", "resume hooks --key c7"),
     ]
 
     for command in commands:

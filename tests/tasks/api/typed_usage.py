@@ -61,6 +61,14 @@ async def use() -> None:
     app.task(retries=3)  # type: ignore[call-overload]
 
 
+async def with_a_key() -> None:
+    key = app.key("mail", "ann")
+    assert_type(key.status().waiting, int)
+    assert_type((await key.astatus()).is_exact, bool)
+    assert_type(await key.acancel(), int)
+    key.limit(rate="10 1000")  # type: ignore[arg-type]
+
+
 async def with_steps() -> None:
     job, calls = current_job(), [count.prepare("a")]
     assert_type(job.step("a", send, "ann", order=17), str)

@@ -578,3 +578,15 @@ def test_a_redriven_job_that_is_cancelled_has_that_as_its_last_error(app, worker
     result.refresh()
     classes = [error.exception_class for error in result.errors]
     assert classes == [KeyError, KeyError, KeyError, JobCancelled]
+
+
+def test_a_key_is_paused_and_cancelled(app, worker):
+    key = app.key(greet.queue_name, 7)
+    key.pause()
+    result = greet.using(key=7).enqueue("ann")
+    assert worker.run_until_empty() == []
+
+    assert key.cancel() == 1
+
+    result.refresh()
+    assert result.errors[-1].exception_class is JobCancelled

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import importlib
+import re
 from datetime import timedelta
 
 import pytest
@@ -11,7 +12,7 @@ import redis
 
 from felixresp.tasks import JobCancelled, JobFailed
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.support.rules import Rule, allowed, denied, printed, signed_in
+from tests.docs.support.rules import RULES, Rule, allowed, denied, printed, signed_in
 from tests.support.repository import ROOT
 from tests.support.waiting import WAIT_S
 from tests.tasks.integrations import django_project
@@ -26,6 +27,7 @@ WORKER, PRODUCER, SENDER = (
 _WIDE = "+@consume +@write +@read +@transaction +xgroup|create +xgroup|config"
 LAST_RELEASE = Rule("", "", f"~mail* ~{{mail}}:* {_WIDE}".split())
 SEARCH = {"scan"}  # For a Celery queue of that name. The manual says that it is denied.
+KEYS = {"xgroup|pausekey", "xgroup|limitkey"}  # Key puts these together at run time.
 
 
 @pytest.fixture
@@ -115,6 +117,24 @@ def test_a_history_and_names_need_no_more(admin, shop):
     assert sum(map(admin.xlen, admin.keys("*history"))) == 1
 
 
+@pytest.mark.parametrize("rule", [WORKER, PRODUCER], ids=["worker", "producer"])
+def test_each_call_of_a_key_is_allowed_or_names_its_rule(admin, shop, rule):
+    key = shop.app.key("mail", "c7")
+    calls = key.status, key.pause, key.resume, key.limit, key.cancel
+    (row,) = (one for one in RULES if one[:2] == ("acl", "") and one.commands >= KEYS)
+    rule.create(admin)
+    job = shop.send.using(key="c7").enqueue(0)
+
+    for call, word in zip(calls, row.words, strict=True):
+        rule.create(admin, word.replace("+", "-"))
+        with pytest.raises(redis.exceptions.NoPermissionError, match=re.escape(word)):
+            call()
+        rule.create(admin)
+        call()
+        assert denied(admin) <= SEARCH
+    assert job.state() == "cancelled"
+
+
 def test_a_sender_only_enqueues(admin, shop):
     WORKER.create(admin)
     shop.app.set_up("mail")
@@ -159,8 +179,9 @@ def named_in_the_library(known):
 
 def test_a_worker_has_the_commands_of_rare_paths_too(admin):
     known = set(admin.execute_command("COMMAND LIST"))
+    named = set(named_in_the_library(known)) - {"xgroup"} | KEYS
 
-    assert set(named_in_the_library(known)) - SEARCH == WORKER.commands
+    assert named - SEARCH == WORKER.commands
 
 
 def test_djangos_backend_needs_no_more(server, admin):

@@ -1,0 +1,52 @@
+"""The pauses and limits of single keys through deploys."""
+
+from contextlib import closing
+
+from felixresp.tasks import KeyStatus
+from tests.tasks.deploy.conftest import declare
+
+
+def rules(fleet, stream="mail"):
+    return fleet.admin.call("XGROUP", "KEYS", stream, "workers", "RULES")
+
+
+def test_no_release_removes_a_rule(fleet, app):
+    app.configure_queue("mail", key_rate="5 1000")
+    app.key("mail", "c7").pause()
+    app.key("mail", "c8").limit(in_flight=2, rate=9)
+    before = rules(fleet)
+
+    old = fleet.start(key_rate="5 1000", key_max_in_flight=3)
+    fleet.wait()
+    new = fleet.start()
+    fleet.kill(old)
+    fleet.wait()
+    assert fleet.setting("key-rate") == "none"
+    app.set_up("mail")
+    fleet.wait()
+    new.leave()
+
+    assert rules(fleet) == before != ""
+
+
+def test_calls_reach_former_partitions(fleet, app, client):
+    fleet.start()
+    fleet.wait(2)
+    task = app.task(queue="mail")(lambda: None)
+    app.key("mail", "c7").pause()
+    task.using(key="c7").enqueue()
+
+    with closing(declare(fleet.url, partitions=4)) as new:
+        key = new.key("mail", "c7")
+        assert key.status() == KeyStatus(is_paused=True, waiting=1)
+        assert key.cancel() == 1
+        assert not key.status().is_paused  # Its next job would run.
+        key.pause()
+        fleet.start(partitions=4)
+        fleet.wait()
+        assert key.status().is_paused
+        key.resume()
+        assert rules(fleet) == ""
+        client.delete("mail")
+        key.pause()
+        assert not client.exists("mail")
