@@ -50,3 +50,24 @@ def test_calls_reach_former_partitions(fleet, app, client):
         client.delete("mail")
         key.pause()
         assert not client.exists("mail")
+
+
+def test_new_partitions_get_the_rules_once_and_keep_their_own(fleet, app):
+    fleet.start()
+    fleet.wait(2)
+    app.queue("mail")
+    app.key("mail", "c7").pause()
+    with closing(declare(fleet.url, partitions=2)) as new:
+        new.key("mail", "c8").limit(in_flight=2)
+        first, second = new.queue("mail").streams
+    fleet.admin.call("XGROUP", "LIMITKEY", first, "workers", "c8", "INFLIGHT", 3)
+
+    fleet.start(partitions=2)
+    fleet.wait()
+    assert rules(fleet, first) == "c7:-1:0:0 c8:0:3:0"
+    assert rules(fleet, second) == "c7:-1:0:0 c8:0:2:0"
+
+    fleet.admin.call("XGROUP", "RESUMEKEY", first, "workers", "c7")
+    fleet.start(partitions=4)
+    fleet.wait()
+    assert rules(fleet, first) == "c8:0:3:0"
