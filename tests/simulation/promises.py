@@ -49,6 +49,8 @@ class Promise(Enum):
     QUEUE_EMPTIED = "retention QUEUE leaves only what a group needs"
     BELOW_NEW = "the cursor and last-delivered-id are below every new entry"
     KEY_LIMIT = "no key has more entries in flight than its limit"
+    KEY_PAUSED = "no entry of a paused key is handed out"
+    KEY_COUNTS = "the counts and rules that are shown for keys equal a recount"
     KEY_ORDER = "entries of one key and priority go out lowest ID first"
     PRIORITY = "a poll takes the highest priority of the open lanes, retry or not"
     FAIR_TURNS = "no lane goes twice while another of its rank waits"

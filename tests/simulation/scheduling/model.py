@@ -7,13 +7,14 @@ everything.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 CLAIMED, DELAYED, OWED = "claimed", "delayed", "owed"
 SUSPENDED = "suspended"
 HELD = CLAIMED, DELAYED, SUSPENDED  # These hold their key.
 VISIBILITY_MS = 1000
 PERIOD_MS = 30_000  # Of single replies.
+UNTIL_RESUMED = 10**18
 Fields = dict[str, str]
 
 
@@ -61,6 +62,15 @@ class Limits:
         return max(-100, min(100, int(text))) if re.fullmatch(r"-?\d+", text) else 0
 
 
+@dataclass(frozen=True)
+class Rule:
+    """A key's pause, by the wall clock, and its own limits. Each is 0 for none."""
+
+    until_ms: int = 0
+    in_flight: int = 0
+    rate: int = 0
+
+
 @dataclass
 class Group:
     entries: dict[int, Fields]  # The stream's.
@@ -70,6 +80,9 @@ class Group:
     dead: set[int] = field(default_factory=set)
     once_suspended: set[int] = field(default_factory=set)
     ahead: set[int] = field(default_factory=set)  # Once above the head, and not new.
+    rules: dict[str, Rule] = field(default_factory=dict)
+    # When timed pauses ended, since the last change of any rule.
+    ended_ms: dict[str, int] = field(default_factory=dict)
     # Since the last start:
     handed: list[tuple[int, str]] = field(default_factory=list)  # When, and which key.
     refundable: dict[int, tuple[int, str]] = field(default_factory=dict)  # By claim.
@@ -116,6 +129,23 @@ class Group:
         first_ms = self.first_single_ms
         return first_ms is not None and now_ms >= first_ms + PERIOD_MS
 
+    # --- rules of single keys
+
+    def rule(self, key: str) -> Rule:
+        return self.rules.get(key, Rule())
+
+    def is_paused(self, key: str) -> bool:
+        return bool(self.limits.key_field and self.rule(key).until_ms)
+
+    def in_flight_max(self, key: str) -> int:
+        return self.rule(key).in_flight or self.limits.key_max_in_flight
+
+    def end_pauses(self, wall_ms: int) -> None:
+        for key, rule in self.rules.items():
+            if 0 < rule.until_ms <= wall_ms:
+                self.ended_ms[key] = rule.until_ms
+                self.rules[key] = replace(rule, until_ms=0)
+
     # --- who may go
 
     def key_is_full(self, key: str, *, with_deleted: bool) -> bool:
@@ -125,7 +155,7 @@ class Group:
             for id_ in self.having(*HELD)
             if with_deleted or id_ in self.entries
         )
-        return bool(key) and 0 < self.limits.key_max_in_flight <= in_flight
+        return bool(key) and 0 < self.in_flight_max(key) <= in_flight
 
     def rate_is_used(self, now_ms: int, key: str | None = None) -> bool:
         """The key's rate, or without a key the group's."""
@@ -134,7 +164,9 @@ class Group:
             return False
         count, window_ms = rate
         recent = [k for at_ms, k in self.handed if at_ms > now_ms - window_ms]
-        return (len(recent) if key is None else recent.count(key)) >= count
+        if key is None:
+            return len(recent) >= count
+        return recent.count(key) >= (self.rule(key).rate or count)
 
     def breaker_holds(self, now_ms: int) -> bool:
         return self.probe_ms is not None and now_ms < self.probe_ms
@@ -154,6 +186,7 @@ class Group:
             for key, rank in ranks.items()
             if not self.key_is_full(key, with_deleted=True)
             and not self.rate_is_used(now_ms, key)
+            and not self.is_paused(key)
         }
 
     def rank(self, id_: int) -> int:
@@ -167,6 +200,8 @@ class Group:
         if id_ not in self.entries:  # A lane notices that only when it takes the entry.
             return self.limits.has_lanes
         key = self.key(id_)
+        if self.is_paused(key):
+            return False
         if self.key_is_full(key, with_deleted=False) or self.rate_is_used(now_ms, key):
             return False
         lane = self.lane(key)
@@ -176,7 +211,7 @@ class Group:
 
     def keeps_its_key(self, id_: int) -> bool:
         """In strict order, nothing new overtakes a retry."""
-        is_strict = bool(self.key(id_)) and self.limits.key_max_in_flight == 1
+        is_strict = bool(self.key(id_)) and self.in_flight_max(self.key(id_)) == 1
         item = self.pending[id_] if is_strict and id_ in self.owed else None
         return item is not None and (item.attempts > 0 or id_ in self.once_suspended)
 

@@ -7,8 +7,8 @@ BUGS = (
     (
         "one claim too many for a key",
         "groups/lanes/lanes.py",
-        "left = self.in_flight_max - lane.in_flight",
-        "left = self.in_flight_max - lane.in_flight + 1",
+        "left = lane.in_flight_max - lane.in_flight",
+        "left = lane.in_flight_max - lane.in_flight + 1",
     ),
     (
         "a rebuild forgets the keys in flight",
@@ -100,6 +100,60 @@ BUGS = (
         "groups/lanes/choice.py",
         "if isolation.is_closed:",
         "if isolation.has_jobs:",
+    ),
+    (
+        "a new lane ignores its key's rule",
+        "groups/lanes/lanes.py",
+        "if self.rules.by_key:",
+        "if False:",
+    ),
+    (
+        "a paused key's retry goes out",
+        "groups/lanes/lanes.py",
+        "is not None) and not lane.is_paused:",
+        "is not None) and (lane.started or not lane.is_paused):",
+    ),
+    (
+        "a key's own limit is ignored",
+        "groups/lanes/lanes.py",
+        "own_max or self.in_flight_max",
+        "self.in_flight_max",
+    ),
+    (
+        "a key's own rate is ignored",
+        "groups/lanes/rate_limits.py",
+        "self.count_of(key) - self",
+        "self.count - self",
+    ),
+    (
+        "the end of a pause wakes nobody",
+        "groups/lanes/limits.py",
+        "min(self.key_rate.next_ms, self._resume_ms())",
+        "self.key_rate.next_ms",
+    ),
+    (
+        "the end of a pause removes the key's limits",
+        "groups/lanes/key_rules.py",
+        "_replace(until_ms=0)",
+        "_replace(until_ms=0, in_flight=0)",
+    ),
+    (
+        "a pause reverses the nodes of a key",
+        "groups/lanes/packed.py",
+        "self._masks.appendleft(mask)",
+        "self._masks.append(mask)",
+    ),
+    (
+        "a deleted job still counts as paused",
+        "groups/lanes/passed_over.py",
+        "clear_packed(mask, bits)",
+        "pass",
+    ),
+    (
+        "the overview leaves out paused retries",
+        "groups/stats/paused_keys.py",
+        "found.owed += lane.count_owed()",
+        "pass",
     ),
     (
         "an old entry is handed out",

@@ -11,11 +11,14 @@ from typing import Any
 
 from felixresp.engine.changes import Change
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.stored import recovery
+from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.scheduling.due_entries import append_due
 from felixresp.engine.streams.nodes import Slice
 from felixresp.protocol.encoder import encode_parts
 from felixresp.protocol.reply import Encoded
-from felixresp.storage.base import Batch
+from felixresp.storage.base import Batch, Recovered
+from felixresp.storage.formats.stored_times import shift_change
 from felixresp.system.time_zones import find_zone
 from tests.commands.decode import plain
 from tests.commands.driver import Driver, FakeServer
@@ -31,6 +34,15 @@ class LoadingServer(FakeServer):
         self.harness.store.read(missing.value, missing.nodes)
 
 
+class ClockedHarness(JournalHarness):
+    wall_ahead_ms = 0
+
+    def open(self, keyspace: Keyspace | None = None) -> Recovered:
+        keyspace = keyspace or Keyspace(self.settings)
+        keyspace.ledger.wall_ahead_ms = self.wall_ahead_ms
+        return super().open(keyspace)
+
+
 class Node(Driver):
     def __init__(self, directory: Path, slice_: int, **settings: Any) -> None:
         super().__init__()
@@ -38,7 +50,8 @@ class Node(Driver):
         self.settings = small(checkpoint_seconds=1, **settings)
         users, statistics = self.server.users, self.server.statistics
         self.server = LoadingServer(self.settings, users, statistics)
-        self.harness = JournalHarness(directory, self.settings, StillDisk())
+        self.harness = ClockedHarness(directory, self.settings, StillDisk())
+        self.harness.wall_ahead_ms = self.wall_ms - self.now_ms
         self.server.harness = self.harness
         self.lazy: list[Change] = []
         self.committed = False  # Since the test last looked.
@@ -75,14 +88,27 @@ class Node(Driver):
             keyspace, self.wall_ms, self.server.load, find_zone, self.slice
         )
         self._take_changes()
-        if self._deadline_is_due():
+        if self.deadline_is_due():
             self.harness.run(lambda: keyspace.run_due_timers(now_ms))
             self._take_changes()
-        return more or self._deadline_is_due()
+        return more or self.deadline_is_due()
 
-    def _deadline_is_due(self) -> bool:
+    def deadline_is_due(self, within_ms: int = 0) -> bool:
         due_ms = self.keyspace.ledger.next_deadline()
-        return due_ms is not None and due_ms <= self.now_ms
+        return due_ms is not None and due_ms <= self.now_ms + within_ms
+
+    def jump_clock(self, by_ms: int) -> None:
+        """Set the system clock, and follow it as Dataset.follow_clock does."""
+        self.commit()
+        self.wall_ms += by_ms
+        self.harness.wall_ahead_ms += by_ms
+        for stream in self.keyspace.streams():
+            recovery.store_windows_again(stream, by_ms, self.now_ms)
+        self.keyspace.ledger.wall_ahead_ms += by_ms
+        for stream in self.keyspace.streams():
+            recovery.store_times_again(stream, self.now_ms)
+        self._take_changes()
+        self.commit()
 
     def commit(self) -> None:
         if self.lazy:
@@ -120,6 +146,7 @@ class Node(Driver):
         self.keyspace.ledger.seal()
         if any(change.WAKES for change in changes):
             self.waiting.clear()
-        self.lazy += [change for change in changes if change.DURABLE]
+        ahead_ms = self.harness.wall_ahead_ms
+        self.lazy += [shift_change(one, ahead_ms) for one in changes if one.DURABLE]
         if any(change.DURABLE and change.MUST_WAIT for change in changes):
             self.commit()

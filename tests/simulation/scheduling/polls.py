@@ -85,6 +85,7 @@ class Poll:
         require(Promise.NOT_AFTER_ACK, id_ in group.new | group.owed, id_)
         require(Promise.BOUND, not group.is_exhausted(id_), id_)
         key = group.key(id_)
+        require(Promise.KEY_PAUSED, not group.is_paused(key), key)
         require(Promise.KEY_LIMIT, not group.key_is_full(key, with_deleted=False), key)
         require(Promise.RATE, not group.rate_is_used(now_ms), id_)
         require(Promise.RATE, not group.rate_is_used(now_ms, key), key)

@@ -40,6 +40,7 @@ def _take_steps(world: World, *, lags: bool) -> None:
         if random.random() < 0.5:  # The checks have loaded what they look at.
             world.node.keyspace.ledger.cache.shrink(0)
         step(world)
+        world.follow_ended_pauses()
         world.note_commit()
         world.settled = False
         if not lags:
@@ -48,4 +49,6 @@ def _take_steps(world: World, *, lags: bool) -> None:
             world.fire_timers()
         if not lags or random.random() < 0.3:  # A check reads ahead too.
             world.check_groups()
+        if random.random() < 0.2:
+            world.check_key_counts()
         world.check_stream()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+from dataclasses import replace
 from itertools import chain
 from operator import eq
 
@@ -13,12 +14,14 @@ from tests.simulation.scheduling.model import (
     HELD,
     OWED,
     SUSPENDED,
+    UNTIL_RESUMED,
     VISIBILITY_MS,
     Cron,
     Fields,
     Group,
     Limits,
     Pending,
+    Rule,
 )
 from tests.simulation.scheduling.polls import Poll, Turns
 from tests.simulation.scheduling.world import (
@@ -91,6 +94,50 @@ def _configure(world: World, name: str, group: Group) -> None:
     reply = world.call("XGROUP", "CONFIG", "SET", KEY, name, *group.limits.words())
     same(Promise.SAME_REPLY, reply, "OK")
     world.turns.clear()
+
+
+# --- rules of single keys
+
+
+def _key(world: World, group: Group) -> str:
+    return world.random.choice("xy" if group.limits.key_field == "other" else KEYS[1:])
+
+
+def pause_key(world: World) -> None:
+    name, group = _group(world)
+    key, for_ms = _key(world, group), world.random.choice([0, 0, 100, 400, 1500])
+    until_ms = world.node.wall_ms + for_ms if for_ms else UNTIL_RESUMED
+    rule = replace(group.rule(key), until_ms=max(group.rule(key).until_ms, until_ms))
+    options = ["FOR", for_ms] if for_ms else []
+    reply = world.call("XGROUP", "PAUSEKEY", KEY, name, key, *options)
+    _follow_rule(group, key, rule, reply)
+
+
+def resume_key(world: World) -> None:
+    name, group = _group(world)
+    paused = filter(group.is_paused, group.rules)
+    key = world.random.choice([_key(world, group), *paused])
+    reply = world.call("XGROUP", "RESUMEKEY", KEY, name, key)
+    _follow_rule(group, key, replace(group.rule(key), until_ms=0), reply)
+
+
+def limit_key(world: World) -> None:
+    name, group = _group(world)
+    key, in_flight = _key(world, group), world.random.randint(0, 3)
+    rate = world.random.randint(0, 3) if group.limits.key_rate else 0
+    options = ["INFLIGHT", in_flight] * bool(in_flight) + ["RATE", rate] * bool(rate)
+    reply = world.call("XGROUP", "LIMITKEY", KEY, name, key, *options)
+    _follow_rule(group, key, Rule(group.rule(key).until_ms, in_flight, rate), reply)
+
+
+def _follow_rule(group: Group, key: str, rule: Rule, reply: object) -> None:
+    if group.limits.key_field:
+        same(Promise.SAME_REPLY, reply, int(rule != group.rule(key)))
+        group.rules[key] = rule
+        if reply:
+            group.ended_ms.clear()
+    else:
+        require(Promise.SAME_REPLY, "has no keys" in str(reply), reply)
 
 
 # --- producing
@@ -409,6 +456,7 @@ def _pass(world: World, passed_ms: int) -> None:
         step_ms = min([*deadlines, end_ms]) - node.now_ms
         node.now_ms += step_ms
         node.wall_ms += step_ms
+        world.end_pauses()
         world.settle()
         world.check_groups()
         world.check_stream()
@@ -427,7 +475,8 @@ def wait(world: World) -> None:
 def jump_clock(world: World) -> None:
     jump_ms = world.random.choice([-3000, -500, 500, 5000, -(10**8)])
     world.log.append(f"the clock jumps {jump_ms} ms")
-    world.node.wall_ms += jump_ms
+    world.node.jump_clock(jump_ms)
+    world.end_pauses()
 
 
 def checkpoint(world: World) -> None:
@@ -448,6 +497,7 @@ def crash(world: World) -> None:
     world.node.crash()
     world.model = copy.deepcopy(world.durable)
     _begin_anew(world, claims_kept=False)
+    world.fire_timers()  # Delays may have ended since the last commit.
 
 
 def copy_stream(world: World) -> None:
@@ -480,6 +530,9 @@ WEIGHTS = {
     lose_batches: 2,
     poll_expired: 4,
     redrive: 3,
+    pause_key: 5,
+    resume_key: 4,
+    limit_key: 3,
     delete: 2,
     delete_unneeded: 1,
     **dict.fromkeys([ack_new, autoclaim, trim, move_group, set_cron, jump_clock], 1),

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import copy
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any
 
 from felixresp.engine.ids import format_id
 from tests.simulation.promises import Promise, require, same
+from tests.simulation.scheduling.key_counts import check_keys, check_paused
 from tests.simulation.scheduling.model import (
     HELD,
     VISIBILITY_MS,
@@ -23,6 +25,7 @@ from tests.simulation.scheduling.polls import Turns
 from tests.support.replies import as_dict
 
 KEY = "jobs"
+LOOK_AHEAD_MS = 5  # The timer reads ahead so long after a poll.
 CLOCK_ERROR_MS = 3 * 3600 * 1000  # Set back further, cron computes its times anew.
 
 
@@ -70,6 +73,19 @@ class World:
 
     # --- what the engine does by itself
 
+    def end_pauses(self) -> None:
+        for group in (*self.model.groups.values(), *self.durable.groups.values()):
+            group.end_pauses(self.node.wall_ms)
+
+    def follow_ended_pauses(self) -> None:
+        """A timed pause may apply again if the clock is set back before its end."""
+        for name, group in self.model.groups.items():
+            for key, until_ms in group.ended_ms.items():
+                if until_ms > self.node.wall_ms and group.limits.key_field:
+                    reply = self.call("XGROUP", "KEYS", KEY, name, "KEY", key)
+                    if as_dict(as_dict(reply)["rows"][0])["paused-until"]:
+                        group.rules[key] = replace(group.rule(key), until_ms=until_ms)
+
     def fire_timers(self) -> bool:
         more = self.node.fire_timers()
         for group in self.model.groups.values():
@@ -88,6 +104,13 @@ class World:
         self.settled = True
         late = [c for c in self.model.cron.values() if c.next_ms <= self.node.wall_ms]
         require(Promise.DUE_IN_TIME, not self.model.due(self.node.wall_ms) + late)
+        if self.node.slice == 1 and self.node.deadline_is_due(LOOK_AHEAD_MS):
+            self.settled = False
+            return
+        for name in self.node.waiting:  # Before other checks, whose commands wake too.
+            group = self.model.groups[name]
+            missed = group.may_hand_out(self.node.now_ms)
+            require(Promise.WAITER_WOKEN, not missed, group)
 
     def follow_stream(self) -> None:
         """Find what was appended or deleted, and check that it was allowed."""
@@ -187,11 +210,21 @@ class World:
             sorted(group.entries), min(3, len(group.entries))
         ):
             same(Promise.SAME_PENDING, self.state(name, id_), _state(group, id_))
-        if self.settled and name in self.node.waiting:
-            missed = group.may_hand_out(self.node.now_ms)
-            require(Promise.WAITER_WOKEN, not missed, group)
         if self.settled:
             self.turns.setdefault(name, Turns()).follow(group, self.node.now_ms)
+
+    def check_key_counts(self) -> None:
+        groups, node = self.model.groups, self.node
+        if self.settled:
+            (stream,) = as_dict(node.call("XOVERVIEW"))["rows"]
+            for row in map(as_dict, as_dict(stream)["groups"]):
+                check_paused(groups[row["name"]], row)
+                self.counts["paused jobs counted"] += row["paused-jobs"]
+        for name, group in groups.items():
+            if group.limits.key_field:
+                shown = as_dict(self.call("XGROUP", "KEYS", KEY, name))
+                require(Promise.KEY_COUNTS, shown["exact"] or not self.settled, shown)
+                check_keys(group, shown, node.now_ms)
 
 
 def _state(group: Group, id_: int) -> str:
