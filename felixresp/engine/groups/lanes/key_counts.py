@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from felixresp.engine.groups.group import Group
@@ -26,7 +26,7 @@ class KeyCounts:
     suspended: int = 0
     attempts: int = 0  # The most that have failed, of any one job.
     reason: bytes = b""  # The last one of that job.
-    pending_id: EntryID = 0  # Any of its pending entries.
+    pending_ids: list[EntryID] = field(default_factory=list)  # Some may be deleted.
 
 
 def count_backlog(
@@ -83,7 +83,7 @@ def split_by_state(
 
 
 def _count_pending(group: Group, id_: EntryID, counts: KeyCounts) -> None:
-    counts.pending_id = id_
+    counts.pending_ids.append(id_)
     counts.retrying += id_ in group.delayed
     counts.suspended += id_ in group.suspended
     counts.running += group.is_claimed(id_)
@@ -101,7 +101,7 @@ def name_of(limits: DeliveryLimits, key: bytes, counts: KeyCounts) -> bytes:
     if not is_hashed(key):
         return key
     stream, lane = limits.group.stream, limits.lane_of(key)
-    entry = stream.entry(counts.pending_id) if counts.pending_id else None
+    entry = next(filter(None, map(stream.entry, counts.pending_ids)), None)
     if entry is None and lane is not None and (new := _any_new(lane)):
         entry = stream.view(new[0].node).entry(new[1])
     return b"" if entry is None else value_of(entry, limits.key_field)

@@ -159,11 +159,15 @@ def store_times_again(stream: Stream, now_ms: int) -> None:
     to the journal, which standbys follow. In memory they stay as they are."""
     changes = stream.ledger.changes
     for group in stream.groups.values():
-        if group.resident and (group.in_flight or group.suspended):
+        if has_paused_keys(group):  # Timed pauses now end at another time.
+            group.arm_at(now_ms)
+        if group.resident and group.pending:
             group.touch_all()
-            group.dirty.pending.update(group.pending.keys() - group.owed)
+            group.dirty.pending.update(group.pending)
             for claim, ids in _claims(group).items():
                 times = claim.handed_ms, claim.deadline_ms
                 changes.append(Extended(group, tuple(ids), *times))
-            if untils := group.all_delays():
+            # The end of a delay is not stored, so it would come back with the clock.
+            ended = [id_ for id_ in group.owed if group.pending[id_].member is None]
+            if untils := dict.fromkeys(ended, 0) | group.all_delays():
                 changes.append(HandedBack(group, untils, {}, now_ms, b"", b""))
