@@ -62,8 +62,9 @@ TOOLS = {
     "dead redrive": ["{q} workers 2-0 --yes"],
     "dead discard": ["{q} workers --all --yes"],
     "jobs cancel": ["{q} 5-0 --yes", "{q} --all --yes"],
-    "pause": ["{q} --yes"],
-    "resume": ["{q} --yes"],
+    "pause": ["{q} --yes", "{q} --key c7 --yes"],
+    "keys": ["{q}"],
+    "resume": ["{q} --yes", "{q} --key c7 --yes"],
 }
 OTHER_TOOLS = {
     *("copy", "web", "worker"),  # Below.
@@ -82,6 +83,8 @@ PAGES = {
     "queue": ("key={q}", ""),
     "list": ("key=%7B{q}%7Dlist", ""),
     "dead": (_GROUP, ""),
+    "keys": (_GROUP, ""),
+    "key": (f"{_GROUP}&do=pause&job_key=c7", "key"),
     "entry": (f"{_GROUP}&id=1-0", ""),
     "cron-run": ("key={q}&name=yearly", "cron-run"),
     "ask": (f"{_GROUP}&do=discard&id=2-0", "do"),
@@ -112,7 +115,7 @@ CALLS = {
 LOCAL_CALLS = {
     *("close", "task", "cron", "configure_queue", "queue", "find_task", "using"),
     *("around_enqueue", "around_run", "on_failure", "on_start", "on_stop", "prepare"),
-    *("result_commands", "relay_commands", "gives_up"),
+    *("result_commands", "relay_commands", "gives_up", "key"),
 }
 
 
@@ -139,6 +142,7 @@ def fill(client, key):
     """Dead letters 1-0 to 3-0, running 4-0, waiting 5-0 and 6-0. Return tickets."""
     run = client.execute_command
     run("XGROUP", "CREATE", key, "workers", 0, "MKSTREAM")
+    run("XGROUP", "CONFIG", "SET", key, "workers", "key-field", "key")
     run("XCFGSET", key, "DUE-FIELD", "run_after")
     for number in range(1, 7):
         run("XADD", key, f"{number}-0", "task", "send")

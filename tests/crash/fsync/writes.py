@@ -169,6 +169,9 @@ lease | READ                                 | XNACK $ g FATAL IDS 1 1-1        
 lease | GROUP                                | XGROUP SEEK $ g LATEST                    | XINFO GROUPS $
 lease | GROUP                                | XGROUP PAUSE $ g                          | XEXPLAIN $ g
 lease | GROUP ; XGROUP PAUSE $ g             | XGROUP RESUME $ g                         | XGROUP DESCRIBE $ g
+lease | KEYED                                | XGROUP PAUSEKEY $ g v                     | XGROUP KEYS $ g RULES
+lease | KEYED ; XGROUP PAUSEKEY $ g v        | XGROUP RESUMEKEY $ g v                    | XGROUP KEYS $ g RULES
+lease | KEYED                                | XGROUP LIMITKEY $ g v INFLIGHT 2          | XGROUP KEYS $ g RULES
 lease | GROUP                                | XGROUP CONFIG SET $ g max-attempts 7      | XGROUP CONFIG GET $ g max-attempts
 lease | RETRYING                             | XJOB RUN $ g 1-1                          | XINFO GROUPS $
 lease | RETRYING                             | XJOB RUNMANY $ g 1-1                      | XINFO GROUPS $
@@ -188,6 +191,7 @@ WORDS = {
 # What several lines begin with.
 BEFORE = {
     "GROUP": "XADD $ 1-1 f v ; XGROUP CREATE $ g 0",
+    "KEYED": "GROUP ; XGROUP CONFIG SET $ g key-field f",
     "READ": "GROUP ; XREADGROUP GROUP g a STREAMS $ >",
     "IDLE": "XCLAIM $ g a 0 1-1 IDLE 7200000",
     # A read that also created its consumer would wait for the disk in any case.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import pickle
+import time
 from datetime import timedelta
 from threading import Event
 
@@ -172,6 +173,7 @@ def test_max_age_ends_the_wait(app):
     job = app.task(raising(wait())).enqueue()
     entry_id = run_next(app)
     app.server.call("XGROUP", "CONFIG", "SET", "default", "workers", "max-age-ms", 1)
+    until(lambda: time.time() * 1000 > int(entry_id.partition("-")[0]) + 2)
     wake(app, entry_id)
     until(lambda: run_next(app))
 
