@@ -10,6 +10,8 @@ from felixresp.job_format import GROUP, side_key
 from felixresp.tasks.queues import Queue
 from felixresp.worker.failures import warn
 
+_UNTIL_RESUMED = -1
+_NO_LIMITS = "0:0"
 _NOT_COPIED = "%s: cannot copy the pauses and limits of keys, if any, to %s: %s"
 
 
@@ -25,7 +27,7 @@ def inherit_rules(queue: Queue, streams: Sequence[str]) -> RoundTrips[None]:
 
 
 def _copy(sources: Sequence[str], stream: str) -> RoundTrips[Exception | None]:
-    """Copy from the first source that still exists. The stream's own rules win."""
+    """Copy from the first source that still exists."""
     for source in sorted(sources):
         theirs, own = yield [
             ("XGROUP", "KEYS", one, GROUP, "RULES") for one in (source, stream)
@@ -40,10 +42,22 @@ def _copy(sources: Sequence[str], stream: str) -> RoundTrips[Exception | None]:
 
 
 def _add_rules(stream: str, own: str, more: str) -> RoundTrips[Exception | None]:
-    """For the format, see engine/groups/lanes/key_rules.py."""
-    by_name = {word.partition(":")[0]: word for word in f"{more} {own}".split()}
-    merged = " ".join(sorted(by_name.values()))
+    merged = _merged(own, more)
     if merged == own:
         return None
     (reply,) = yield [("XGROUP", "CONFIG", "SET", stream, GROUP, "key-rules", merged)]
     return reply if isinstance(reply, Exception) else None
+
+
+def _merged(own: str, more: str) -> str:
+    """Give each key the longer pause, and its own limits if it has any. For the format,
+    see engine/groups/lanes/key_rules.py."""
+    pauses: dict[str, int] = {}
+    limits: dict[str, str] = {}
+    for word in f"{own} {more}".split():
+        name, until_ms, limit = word.split(":", 2)
+        ends_ms = int(until_ms), pauses.get(name, 0)
+        pauses[name] = _UNTIL_RESUMED if _UNTIL_RESUMED in ends_ms else max(ends_ms)
+        if limits.get(name, _NO_LIMITS) == _NO_LIMITS:
+            limits[name] = limit
+    return " ".join(sorted(f"{name}:{pauses[name]}:{limits[name]}" for name in pauses))

@@ -23,11 +23,13 @@ _BATCH = 200
 _PARENTS_MAX = 10_000
 
 
-def cancel_jobs(app: App, stream: str, key: str) -> int:
+def cancel_jobs(app: App, stream: str, key: str, ttl_s: float | None) -> int:
     """Cancel the key's jobs in one stream, except running ones. Return their number."""
 
     @cache
     def ttl_of(task_name: str) -> float:
+        if ttl_s is not None:
+            return ttl_s
         task = app.find_task(task_name)
         return task.result_ttl if task else RESULT_TTL_S
 

@@ -162,28 +162,35 @@ class Key:
         """Ask for the key's status from ``async`` code, as ``status`` does."""
         return await in_thread(self.status)
 
-    def cancel(self) -> int:
+    def cancel(self, *, result_ttl: float | timedelta | None = None) -> int:
         """Cancel the key's scheduled, waiting, retrying and suspended jobs.
 
-        Each is cancelled as by ``Job.cancel(any_state=True)``, with its children, and
-        its result stays in the server's memory for its ``result_ttl``. Running jobs,
-        dead letters, rows in the outbox, and the key's pause and limits stay.
+        Each is cancelled as by ``Job.cancel(any_state=True)``, with its children.
+        Running jobs, dead letters, rows in the outbox, and the key's pause and limits
+        stay.
 
         The newest jobs go first, and those that hold the key last, so no job starts in
         place of a cancelled one. But workers go on meanwhile, and a job may start just
         as it is cancelled. To rule that out, call ``pause()`` first.
 
+        Args:
+            result_ttl: How long each job's result ``CANCELLED`` stays in the server's
+                memory, where it takes about 400 bytes. The default is the task's. 0
+                stores none, and works in a full memory, but ``Job.result`` then never
+                learns of the cancel.
+
         Returns:
             The number of cancelled jobs, without children that have other keys.
         """
         app = self._app
+        ttl_s = None if result_ttl is None else seconds("result_ttl", result_ttl)
         streams = all_streams(app.server, app.queues[self.queue])
         with self._explained("the ACL rules of a task producer, with +xjob|scan"):
-            return sum(cancel_jobs(app, stream, self.name) for stream in streams)
+            return sum(cancel_jobs(app, one, self.name, ttl_s) for one in streams)
 
-    async def acancel(self) -> int:
+    async def acancel(self, *, result_ttl: float | timedelta | None = None) -> int:
         """Cancel the key's jobs from ``async`` code, as ``cancel`` does."""
-        return await in_thread(self.cancel)
+        return await in_thread(self.cancel, result_ttl=result_ttl)
 
     def _send(
         self, verb: str, *words: str | int, creates: bool = False

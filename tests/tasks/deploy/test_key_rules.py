@@ -59,6 +59,7 @@ def test_new_partitions_get_the_rules_once_and_keep_their_own(fleet, app):
     app.key("mail", "c7").pause()
     with closing(declare(fleet.url, partitions=2)) as new:
         new.key("mail", "c8").limit(in_flight=2)
+        new.key("mail", "c7").pause(60)
         first, second = new.queue("mail").streams
     fleet.admin.call("XGROUP", "LIMITKEY", first, "workers", "c8", "INFLIGHT", 3)
 

@@ -152,3 +152,16 @@ def test_a_task_cancels_a_retry_of_the_test_worker(app, worker, counts):
     worker.run_until_empty(limit=5)
 
     assert (job.result(0), failing.state()) == (1, "cancelled")
+
+
+def test_without_results_it_works_in_a_full_memory(app, send, client):
+    for number in range(5):
+        send.using(key="c7").enqueue(number)
+    client.config_set("maxmemory", 1)
+    try:
+        assert app.key("mail", "c7").cancel(result_ttl=0) == 5
+    finally:
+        client.config_set("maxmemory", 0)
+
+    assert app.key("mail", "c7").status() == KeyStatus()
+    assert client.keys("*:result:*") == []
