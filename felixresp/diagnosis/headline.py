@@ -29,6 +29,8 @@ def queues_headline(overview: Overview) -> str:
 def _trouble(overview: Overview) -> str:
     """Name what keeps queues from being healthy, although none needs attention."""
     parts = []
+    if any(queue.is_full_with_paused_jobs for queue in overview.worst):
+        parts.append("a full backlog")
     if overview.first_wait >= LONG_WAIT_MS:
         parts.append(f"a job waiting for {age(overview.first_wait, 1)}")
     if overview.overdue_run:

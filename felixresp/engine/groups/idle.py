@@ -13,6 +13,7 @@ from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING
 
 from felixresp.engine.due import NEVER
+from felixresp.engine.groups.stats.paused_keys import may_be_paused
 from felixresp.engine.ids import EntryID
 
 if TYPE_CHECKING:
@@ -159,4 +160,6 @@ def longest_idle(group: Group, latest_ms: int) -> Iterator[EntryID]:
         group.idle_order = order
     if not group.mode.redelivers:
         yield from order.entries(order.released)
-    yield from order.entries(order.held, latest_ms)
+    for id_ in order.entries(order.held, latest_ms):
+        if not may_be_paused(group, id_):
+            yield id_

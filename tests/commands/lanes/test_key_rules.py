@@ -156,6 +156,32 @@ def test_a_paused_backlog_hides_no_key_and_runs_in_order(is_paused_first):
     assert jobs.keyspace.ledger.lookahead_bytes == 0
 
 
+def test_resumed_keys_take_no_more_of_the_lookahead_than_before():
+    jobs = Jobs(TIGHT)
+    jobs.fill([b"a", b"b", b"c"] * 600)
+    for key in "abc":
+        jobs.script(f"XGROUP PAUSEKEY s g {key} FOR 100")
+    jobs.wait()
+    jobs.wait(100)
+
+    jobs.add("live")
+
+    assert sorted(jobs.poll()) == [1, 2, 3, 1801]
+
+
+def test_a_recovery_loop_does_not_retry_the_job_of_a_paused_key():
+    jobs = Jobs("key-field k")
+    jobs.add("a", "b")
+    jobs.poll()
+    jobs.script("XGROUP PAUSEKEY s g a")
+
+    assert jobs.poll(9, "CLAIM 0") == [2]
+    assert jobs.show("XAUTOCLAIM s g other 0 0 JUSTID")[1] == ["2-0"]
+    assert jobs.show("XCLAIM s g other 0 1 JUSTID") == []
+    assert jobs.show("XCLAIM s g w 0 1 JUSTID") == ["1-0"]
+    assert jobs.show("XCLAIM s g other 0 1 JUSTID FORCE") == ["1-0"]
+
+
 def test_many_paused_keys_hide_no_other():
     jobs, keys = Jobs(TIGHT), [b"%d" % n for n in range(150)]
     for key in keys:
@@ -184,9 +210,12 @@ def test_old_paused_jobs_expire_and_free_their_lane():
     jobs = Jobs("key-field k max-age-ms 100")
     jobs.script("XGROUP PAUSEKEY s g a")
     jobs.add(*"aaaa")
+    jobs.wall_ms = 50
     jobs.wait()
-    jobs.wall_ms = 1000
+    assert jobs.poll() == []
+    jobs.wall_ms = 1050
 
+    assert jobs.wait(1000)  # A blocked reader polls again.
     assert jobs.poll() == []
     assert (jobs.describe()["expired"], jobs.describe()["keys"]) == (4, 0)
 

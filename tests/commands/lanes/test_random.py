@@ -102,8 +102,7 @@ def check_tails(lanes, over) -> int:
     tails = {q.tail: x for x in lanes.by_key.values() for q in x.queues if q.tail}
     assert counts == {tail: tail.count for tail in tails}
     assert (lanes.tails, lanes.packed) == (tails.keys(), counts.total())
-    assert bool(lanes.packed_bytes) == bool(tails)
-    assert bool(lanes.paused_bytes) == any(x.is_paused for x in tails.values())
+    assert bool(lanes.packed_bytes) == bool(lanes.exempt_bytes) == bool(tails)
     return lanes.packed
 
 

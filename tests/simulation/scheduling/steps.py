@@ -362,11 +362,16 @@ def suspend(world: World) -> None:
 
 
 def autoclaim(world: World) -> None:
-    """With lanes, XAUTOCLAIM takes over claims, but no owed entry."""
+    """With lanes, XAUTOCLAIM takes over claims, but no owed or paused entry."""
     name, group = _group(world)
     if not group.limits.has_lanes or group.limits.breaker is not None:
         return
-    claimed = group.having(CLAIMED)
+    world.call("XGROUP", "DESCRIBE", KEY, name)  # New lanes read the claims' keys.
+    claimed = {
+        id_
+        for id_ in group.having(CLAIMED)
+        if id_ not in group.entries or not group.is_paused(group.key(id_))
+    }
     reply = world.call("XAUTOCLAIM", KEY, name, "c", 0, 0, "COUNT", 1000, "JUSTID")
     same(Promise.KEY_LIMIT, set(map(parse_id, reply[1])), claimed & set(group.entries))
     for id_ in claimed:

@@ -89,6 +89,39 @@ def test_only_the_growth_of_other_keys_is_falling_behind(live, state):
     assert group(driver)["state"] == state
 
 
+def test_acks_of_expired_paused_jobs_do_not_hide_falling_behind():
+    settings = f"key-field k key-max-in-flight 0 max-age-ms {10 * MINUTE_MS}"
+    clocked, driver = started(settings)
+    driver.script("XGROUP PAUSEKEY s g a")
+    for step in range(36):
+        clocked.advance(MINUTE_MS // 2)
+        enqueue(driver, "aa" + "bbb")
+        jobs = driver.show(f"XPOLL s g a COUNT {4 if step > 20 else 2} EXPIRED")
+        driver.script(f"XACK s g {' '.join(job[0] for job in jobs)}")
+
+    assert (group(driver)["expired"], group(driver)["state"]) == (30, "behind")
+
+
+def test_a_backlog_full_of_old_paused_jobs_asks_for_one_worker():
+    clocked, driver = started("key-field k max-age-ms 1000")
+    driver.script("XCFGSET s MAX-BACKLOG 3\n XGROUP PAUSEKEY s g a")
+    enqueue(driver, "aaa")
+    assert group(driver)["deliverable"] == 0
+
+    clocked.advance(2000)
+
+    assert group(driver)["deliverable"] == 1
+
+
+@pytest.mark.slow
+def test_a_backlog_full_of_paused_jobs_is_not_called_healthy(tools):
+    Stage(tools, "key-field k")
+    tools.ask("XCFGSET s MAX-BACKLOG 3", "XGROUP PAUSEKEY s g a", "XGROUP KEYS s g")
+
+    assert headlines(tools) == ["1 queue, with a full backlog"] * 3
+    assert all("refused" in text for text in details(tools))
+
+
 def test_a_failing_job_counts_only_while_its_key_is_not_paused():
     _, driver = started("key-field k")
     enqueue(driver, "a")

@@ -113,8 +113,8 @@ class Lanes:
 
     __slots__ = (
         "_by_rank", "_sweep_end", "_sweep_queues", "_unswept", "blocked", "by_key",
-        "flying", "hints", "in_flight_max", "key_rate", "owing", "packed",
-        "packed_bytes", "paused_adds", "paused_bytes", "priorities", "queues", "ready",
+        "exempt_bytes", "flying", "hints", "in_flight_max", "key_rate", "owing",
+        "packed", "packed_bytes", "paused_adds", "priorities", "queues", "ready",
         "retry_waits", "rings", "rules", "started", "tails", "to_pack", "unknown",
     )  # fmt: skip
 
@@ -139,7 +139,7 @@ class Lanes:
         self.tails: set[PackedTail] = set()
         self.to_pack: list[Lane] = []  # Paused lanes that may still have hints.
         self.packed = self.packed_bytes = 0  # The entries of the tails, and their size.
-        self.paused_bytes = 0  # The size of the paused queues that have a tail.
+        self.exempt_bytes = 0  # What counts for no limit: see PackedTail.
         self.paused_adds = 0  # Entries ever added to paused lanes.
         # What a sweep has left: lanes, the last one's queues, the last one's items.
         self._unswept: list[Lane] = []
@@ -151,7 +151,7 @@ class Lanes:
         """The memory for new entries that are not paused. That for pending ones has
         their limits."""
         size = ENTRY_BYTES * self.hints + QUEUE_BYTES * self.queues
-        return size + self.packed_bytes - self.paused_bytes
+        return size + self.packed_bytes - self.exempt_bytes
 
     def lane(self, key: bytes) -> Lane:
         lane = self.by_key.get(key)

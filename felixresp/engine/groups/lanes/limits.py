@@ -128,6 +128,9 @@ class DeliveryLimits:
         lanes = self.lanes
         return None if lanes is None else lanes.flying.get(id_) or lanes.owing.get(id_)
 
+    def count_packed(self) -> int:
+        return 0 if self.lanes is None else self.lanes.packed
+
     def build_lanes(self) -> Lanes:
         group = self.group
         lanes = Lanes(group.settings.group_key_max_in_flight, self.key_rate, self.rules)
@@ -153,7 +156,7 @@ class DeliveryLimits:
         if lanes is not None:
             size = lanes.memory_bytes
             windows = self.key_rate.memory_bytes + self.rate.memory_bytes
-            exempt = windows + lanes.paused_bytes
+            exempt = windows + lanes.exempt_bytes
         ledger.lookahead_bytes += size + exempt - self._lane_bytes - self._exempt_bytes
         ledger.exempt_bytes += exempt - self._exempt_bytes
         self._lane_bytes, self._exempt_bytes = size, exempt
@@ -384,8 +387,10 @@ class DeliveryLimits:
         lanes = self.lanes
         if lanes is None or lanes.ready or self.has_work():
             return False
-        # Only a poll finishes old entries, which makes room for unseen ones.
-        return not (self.group.settings.group_max_age_ms and self.unseen)
+        # Only a poll finishes old entries, which makes room for unseen ones, and in a
+        # backlog that paused keys have filled.
+        may_need_room = self.unseen or self.rules.paused
+        return not (self.group.settings.group_max_age_ms and may_need_room)
 
     def look_soon(self) -> None:
         """Have the group's timer go on with the look-ahead."""
@@ -398,6 +403,8 @@ class DeliveryLimits:
         group, due_ms = self.group, self.key_rate.last_ms
         if group.starved:
             due_ms = min(self.key_rate.next_ms, self._resume_ms())
+            if self.rules.paused and group.settings.group_max_age_ms:
+                due_ms = min(due_ms, self.now_ms + _RETRY_MS)  # See is_blocked().
             if not self.rate.capacity:
                 due_ms = min(due_ms, self.rate.next_ms)
             if not self.breaker.capacity(self.now_ms):

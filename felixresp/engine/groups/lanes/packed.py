@@ -20,6 +20,8 @@ ENTRY_BYTES: Final = 28
 QUEUE_BYTES: Final = 520
 _TAIL_BYTES: Final = 900
 _BITMAP_BYTES: Final = 100
+# Shared, so that the bitmap of a single entry takes no more than its hint.
+_SINGLE_BITS: Final[dict[int, object]] = {n: 1 << n for n in range(256)}
 
 
 class PackedTail:
@@ -39,15 +41,19 @@ class PackedTail:
         self.count_memory(1)
 
     def count_memory(self, sign: int) -> None:
-        """Add all its memory to the totals of the lanes, or subtract it."""
-        self._grow(sign * (_TAIL_BYTES + _BITMAP_BYTES * self._bitmaps))
-        if self._lane.is_paused:
-            self._lanes.paused_bytes += sign * QUEUE_BYTES
+        """Add its memory to the totals of the lanes, or subtract it. After a resume it
+        counts for their limit, but never for more than its hints would."""
+        size = min(_BITMAP_BYTES * self._bitmaps, ENTRY_BYTES * self.count)
+        exempt = size + QUEUE_BYTES if self._lane.is_paused else 0
+        self._lanes.packed_bytes += sign * (_TAIL_BYTES + size)
+        self._lanes.exempt_bytes += sign * (_TAIL_BYTES + exempt)
 
-    def _grow(self, size: int) -> None:
-        self._lanes.packed_bytes += size
-        if self._lane.is_paused:
-            self._lanes.paused_bytes += size
+    def _resize(self, entries: int, bitmaps: int) -> None:
+        self.count_memory(-1)
+        self.count += entries
+        self._lanes.packed += entries
+        self._bitmaps += bitmaps
+        self.count_memory(1)
 
     def add(self, mask: Mask, position: int, *, at_front: bool = False) -> None:
         """Add an entry that is above all others, or below them."""
@@ -55,17 +61,14 @@ class PackedTail:
             mask.packed = []
         at = self._index(mask)
         if at < 0:
-            mask.packed += self, 1 << position
+            mask.packed += self, _SINGLE_BITS.get(position, 1 << position)
             if at_front:
                 self._masks.appendleft(mask)
             else:
                 self._masks.append(mask)
-            self._bitmaps += 1
-            self._grow(_BITMAP_BYTES)
         else:
             mask.packed[at + 1] |= 1 << position
-        self.count += 1
-        self._lanes.packed += 1
+        self._resize(1, 1 if at < 0 else 0)
 
     def first(self) -> tuple[Mask, int]:
         """Return its lowest mask, and its bitmap there."""
@@ -89,14 +92,11 @@ class PackedTail:
         at, packed = self._index(mask), mask.packed
         assert packed is not None
         packed[at + 1] ^= bits
-        self.count -= bits.bit_count()
-        self._lanes.packed -= bits.bit_count()
+        self._resize(-bits.bit_count(), 0 if packed[at + 1] else -1)
         if packed[at + 1]:
             return
         del packed[at : at + 2]
         mask.packed = packed or None
-        self._bitmaps -= 1
-        self._grow(-_BITMAP_BYTES)
         if not self.count:
             self.count_memory(-1)
             self._queue.tail = None

@@ -94,6 +94,7 @@ class GroupStatus:
     is ``ahead_ms`` ahead of that."""
 
     __slots__ = (
+        "_now_ms",
         "consumers",
         "dead_hour",
         "dead_letters",
@@ -122,7 +123,7 @@ class GroupStatus:
     )  # fmt: skip
 
     def __init__(self, group: Group, now_ms: int, ahead_ms: int = 0) -> None:
-        self.group = group
+        self.group, self._now_ms = group, now_ms
         if group.limits is not None:
             group.limits.tick(now_ms)
         counts, self.suspended = group.evicted_counts, len(group.suspended)
@@ -219,7 +220,14 @@ class GroupStatus:
             if lanes is not None:
                 unseen = limits.unseen if limits.free_bytes(lanes) > 0 else 0
                 count = min(count, lanes.available() + unseen)
-        return max(count, 0)
+        return max(count, int(self._needs_expiry()))
+
+    def _needs_expiry(self) -> bool:
+        """Whether old entries of paused keys keep the backlog full. Only a poll expires
+        them, and no new job can come to make an autoscaler start a worker."""
+        group, age_ms = self.group, self.group.settings.group_max_age_ms
+        is_full = 0 < group.stream.settings.max_backlog <= self.paused_keys.jobs
+        return is_full and 0 < age_ms < self._now_ms - self.oldest_ms
 
     def since_ms(self, now_ms: int) -> int:
         """When the group entered its current state; 0 if unknown."""

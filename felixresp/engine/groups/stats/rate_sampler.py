@@ -53,9 +53,9 @@ def _sample(ledger: Ledger, moved: dict[Value, int], now_ms: int) -> Iterator[in
             finished = group.activity.sample_finished()
             if finished:
                 rates.add(group.number, finished)
-            if group.activity.paused_adds:
+            if group.activity.paused_adds > 0:
                 rates.add(paused_number(group), group.activity.paused_adds)
-                group.activity.paused_adds = 0
+            group.activity.paused_adds = 0
             is_reached = is_capped(group) or is_acked_ahead(group)
             group.activity.note_limit(now_ms, is_reached=is_reached)
             yield 1
