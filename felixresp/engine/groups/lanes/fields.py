@@ -50,7 +50,8 @@ value_of: Final[Callable[[bytes, bytes], bytes]] = (
 
 def key_of(entry: bytes, name: bytes) -> bytes:
     """The key of the entry's lane; empty for none."""
-    return lane_key(value_of(entry, name)) if name else b""
+    key = value_of(entry, name) if name else b""
+    return key if len(key) <= _KEY_BYTES_MAX else lane_key(key)
 
 
 def lane_key(key: bytes) -> bytes:

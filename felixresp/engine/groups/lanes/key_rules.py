@@ -55,10 +55,11 @@ def is_valid(text: str) -> bool:
 class KeyRules:
     """The rules in force for one group, by the key of their lanes."""
 
-    __slots__ = ("_keys", "_loaded", "by_key", "next_ms", "paused")
+    __slots__ = ("_keys", "_loaded", "by_key", "count", "next_ms", "paused")
 
     def __init__(self) -> None:
         self.by_key: dict[bytes, KeyRule] = {}
+        self.count = 0  # Its length, which is quicker to test for each job.
         self.paused: dict[bytes, int] = {}  # Each with its ``until_ms``.
         self.next_ms = NEVER  # No pause ends before this time on the wall clock.
         self._keys: dict[str, bytes] = {}  # By the word of their rule.
@@ -106,6 +107,7 @@ class KeyRules:
             self.paused.pop(key, None)
         if word := _word(rule):
             self._keys[word], self.by_key[key] = key, rule
+        self.count = len(self.by_key)
         if rule.until_ms:
             self.paused[key] = rule.until_ms
         if rule.until_ms > 0:

@@ -157,7 +157,7 @@ class Lanes:
         lane = self.by_key.get(key)
         if lane is None:
             lane = self.by_key[key] = Lane(key, self.in_flight_max)
-            if self.rules.by_key:
+            if self.rules.count:
                 self._take_rule(lane)
         return lane
 

@@ -343,7 +343,7 @@ class DeliveryLimits:
     def journal_key_charges(self, keys: list[bytes]) -> None:
         """Record a hand-out for each key. A key's own rate may have other slots."""
         rate = self.key_rate
-        if not self.rules.by_key:
+        if not self.rules.count:
             self._journal(rate, keys, 1, rate.slot_ms)
             return
         by_slot: dict[int, list[bytes]] = {}

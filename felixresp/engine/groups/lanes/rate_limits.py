@@ -103,8 +103,9 @@ class KeyRate(RateLimit):
         return windows.latest_ms + self.window_ms if windows.by_key else NEVER
 
     def count_of(self, key: bytes) -> int:
-        rules = self._rules.by_key
-        return rules[key].rate or self.count if rules and key in rules else self.count
+        if self._rules.count and key in self._rules.by_key:
+            return self._rules.by_key[key].rate or self.count
+        return self.count
 
     def slot_ms_of(self, key: bytes) -> int:
         return self.slot_ms_for(self.count_of(key))
