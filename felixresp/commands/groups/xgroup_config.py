@@ -47,7 +47,7 @@ def config(ctx: Context, args: Args) -> Reply:
         raise CommandError(SYNTAX)
     group = managed_group(ctx, args.bytes(), args.bytes())
     if action == b"GET":
-        return shown_settings(group, [word.lower() for word in args.rest()])
+        return _get(group, [word.lower() for word in args.rest()], ctx.now_ms)
     if not args:
         raise CommandError(SYNTAX)
     if action == b"SET":
@@ -55,6 +55,14 @@ def config(ctx: Context, args: Args) -> Reply:
     else:
         admin.reset(group, {_to_reset(group, arg) for arg in args.rest()}, ctx.now_ms)
     return OK
+
+
+def _get(group: Group, patterns: Sequence[bytes], now_ms: int) -> Map:
+    """The rules of keys can be large, so only their exact name selects them."""
+    shown, name = shown_settings(group, patterns), KEY_RULES.encode()
+    if name not in patterns:
+        return shown
+    return Map((*shown.pairs, (name, admin.key_rules(group, now_ms))))
 
 
 def _values(args: Args) -> dict[str, str]:

@@ -1,18 +1,36 @@
-"""Give a queue's new partitions the pauses and limits of its keys."""
+"""Read the pauses and limits of a queue's keys, and give them to new partitions.
+
+They are read as a setting, which every worker's ACL user may do. For its format, see
+engine/groups/lanes/key_rules.py.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from urllib.parse import unquote_to_bytes
 
-from felixresp.client.errors import lacks_permission
-from felixresp.client.round_trips import RoundTrips
+from felixresp.client.round_trips import RoundTrips, fields_of
 from felixresp.job_format import GROUP, side_key
 from felixresp.tasks.queues import Queue
 from felixresp.worker.failures import warn
 
 _UNTIL_RESUMED = -1
 _NO_LIMITS = "0:0"
-_NOT_COPIED = "%s: cannot copy the pauses and limits of keys, if any, to %s: %s"
+_SETTING = "key-rules"
+_NOT_COPIED = "%s: cannot copy the pauses and limits of keys to %s; set them again: %s"
+
+
+def _read(*streams: str) -> RoundTrips[list[str | None]]:
+    """Return each stream's rules; None if it has no group, or the server is too old."""
+    replies = yield [("XGROUP", "CONFIG", "GET", s, GROUP, _SETTING) for s in streams]
+    return [fields_of(reply).get(_SETTING) for reply in replies]
+
+
+def timed_pauses(stream: str) -> RoundTrips[list[tuple[bytes, int]]]:
+    """Return the keys whose pause ends by itself, each with that time."""
+    (rules,) = yield from _read(stream)
+    words = [word.split(":") for word in (rules or "").split()]
+    return [(unquote_to_bytes(name), int(ms)) for name, ms, *_ in words if int(ms) > 0]
 
 
 def inherit_rules(queue: Queue, streams: Sequence[str]) -> RoundTrips[None]:
@@ -29,14 +47,10 @@ def inherit_rules(queue: Queue, streams: Sequence[str]) -> RoundTrips[None]:
 def _copy(sources: Sequence[str], stream: str) -> RoundTrips[Exception | None]:
     """Copy from the first source that still exists."""
     for source in sorted(sources):
-        theirs, own = yield [
-            ("XGROUP", "KEYS", one, GROUP, "RULES") for one in (source, stream)
-        ]
-        if isinstance(theirs, Exception) and lacks_permission(theirs):
-            return theirs
-        if isinstance(own, Exception):  # It has no group yet, or the server no rules.
+        theirs, own = yield from _read(source, stream)
+        if own is None:
             break
-        if isinstance(theirs, str):
+        if theirs is not None:
             return (yield from _add_rules(stream, own, theirs))
     return None
 
@@ -45,13 +59,12 @@ def _add_rules(stream: str, own: str, more: str) -> RoundTrips[Exception | None]
     merged = _merged(own, more)
     if merged == own:
         return None
-    (reply,) = yield [("XGROUP", "CONFIG", "SET", stream, GROUP, "key-rules", merged)]
+    (reply,) = yield [("XGROUP", "CONFIG", "SET", stream, GROUP, _SETTING, merged)]
     return reply if isinstance(reply, Exception) else None
 
 
 def _merged(own: str, more: str) -> str:
-    """Give each key the longer pause, and its own limits if it has any. For the format,
-    see engine/groups/lanes/key_rules.py."""
+    """Give each key the longer pause, and its own limits if it has any."""
     pauses: dict[str, int] = {}
     limits: dict[str, str] = {}
     for word in f"{own} {more}".split():

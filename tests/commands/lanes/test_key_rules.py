@@ -75,6 +75,15 @@ def test_a_timed_pause_is_never_shortened_and_its_end_wakes_readers(ahead_ms):
     assert (jobs.poll(), jobs.describe()["key-rules"]) == ([1], 1)
 
 
+def test_only_their_exact_name_shows_the_rules_as_a_setting():
+    jobs = Jobs("key-field k")
+    jobs.script("XGROUP PAUSEKEY s g a")
+
+    assert "key-rules" not in as_dict(jobs.show("XGROUP CONFIG GET s g key-*"))
+    shown = as_dict(jobs.show("XGROUP CONFIG GET s g key-field key-rules"))
+    assert shown == {"key-field": "k", "key-rules": "a:-1:0:0"}
+
+
 def test_a_timed_pause_that_is_resumed_early_leaves_no_timer_due():
     jobs = Jobs("key-field k")
     jobs.add("a", "a")

@@ -72,3 +72,18 @@ def test_new_partitions_get_the_rules_once_and_keep_their_own(fleet, app):
     fleet.start(partitions=4)
     fleet.wait()
     assert rules(fleet, first) == "c8:0:3:0"
+
+
+def test_copying_needs_none_of_the_commands_for_keys(fleet, app, client):
+    fleet.start()
+    fleet.wait(2)
+    app.queue("mail")
+    app.key("mail", "c7").pause()
+    client.execute_command("ACL SETUSER old on >secret ~* +@all -xgroup|keys")
+    url = fleet.url.replace("//", "//old:secret@")
+
+    worker = fleet.start_app(declare(url, partitions=2))
+
+    streams = worker.app.queue("mail").streams
+    assert [rules(fleet, stream) for stream in streams] == ["c7:-1:0:0"] * 2
+    assert not [one for one in client.acl_log() if one["username"] == "old"]

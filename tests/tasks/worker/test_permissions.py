@@ -27,7 +27,8 @@ WORKER, PRODUCER, SENDER = (
 _WIDE = "+@consume +@write +@read +@transaction +xgroup|create +xgroup|config"
 LAST_RELEASE = Rule("", "", f"~mail* ~{{mail}}:* {_WIDE}".split())
 SEARCH = {"scan"}  # For a Celery queue of that name. The manual says that it is denied.
-KEYS = {"xgroup|pausekey", "xgroup|limitkey"}  # Key puts these together at run time.
+# Key puts these together at run time.
+KEYS = {"xgroup|keys", "xgroup|pausekey", "xgroup|limitkey"}
 
 
 @pytest.fixture
