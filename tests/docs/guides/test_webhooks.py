@@ -97,6 +97,15 @@ def test_a_dead_endpoint_is_paused_until_it_works(hooks, endpoint, work, shell):
     assert len(endpoint.ids) == 4
 
 
+@pytest.mark.parametrize("port", ["80a", "99999"])
+def test_a_malformed_url_is_paused_too(hooks, key, work, port):
+    hooks.ENDPOINTS["c7"] = f"http://{HOST}:{port}/c7"
+
+    work()
+
+    assert key.status() == PAUSED
+
+
 def test_a_real_worker_pauses_a_hanging_endpoint(hooks, endpoint, key, start, tmp_path):
     endpoint.status = None
     path = tmp_path / "hooks.py"
