@@ -20,6 +20,7 @@ _INVISIBLE = re.compile(
     "\U000e0100-\U000e01ef]"
 )
 _JSON_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*"|[{}\[\]:,]|[^\s"{}\[\]:,]+')
+_HIDDEN_SPACE = re.compile(r"^ | $|(?<= ) ")
 _MARKS_MAX = 4  # Combining marks per column; more would overlap adjacent lines.
 _ELLIPSIS = "…"
 _HEX_BYTES = 16
@@ -34,6 +35,11 @@ def printable(data: bytes) -> str:
     if text.isascii() and text.isprintable():
         return text
     return "".join(map(_escape_char, text))
+
+
+def visible_spaces(text: str) -> str:
+    """Escape the spaces that a table or a browser would not show."""
+    return _HIDDEN_SPACE.sub(r"\\x20", text)
 
 
 def printable_value(data: bytes) -> str:

@@ -97,7 +97,7 @@ def _run(server: Client, args: Namespace) -> int:
         if not found.rows:
             for line in elsewhere(server, "tasks", args.queue):
                 print(line)
-    return _EXIT_FAILING if found.failing else 0
+    return _EXIT_FAILING if found.is_alarming else 0
 
 
 def _lines(

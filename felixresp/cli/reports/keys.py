@@ -20,7 +20,7 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.text.escaping import printable, reason_line
+from felixresp.text.escaping import printable, reason_line, visible_spaces
 from felixresp.text.formatting import counted, number
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.keys import PARTIAL, own_limits, refusal, waits_for
@@ -121,7 +121,7 @@ def _table(rows: Sequence[KeyRow], now: int) -> Iterator[str]:
     """Draw the rows, without the columns that are empty in all of them."""
     cells = [
         (
-            printable(row.key),
+            visible_spaces(printable(row.key)),
             *map(number, (row.waiting, row.running, row.retrying, row.suspended)),
             waits_for(row, now),
             own_limits(row),

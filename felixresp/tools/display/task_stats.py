@@ -65,7 +65,8 @@ def outage_size(row: TaskRow, now: int) -> str:
     text = f"{number(failed)} of {counted(attempts, 'attempt')} failed"
     if row.outage.is_over:
         return f"{text}."
-    return f"{text}, the last {age(now - row.last_failed, 1)} ago."
+    paused = ", for a key that is paused" if row.is_key_paused else ""
+    return f"{text}, the last {age(now - row.last_failed, 1)} ago{paused}."
 
 
 def task_reason(row: TaskRow) -> str:

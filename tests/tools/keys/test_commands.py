@@ -78,6 +78,12 @@ def test_the_table_says_what_each_key_waits_for(hooks, call):
     assert backlogs(call, "--paused") == (1, [({"hex": "63001bff"}, 1)])
 
 
+def test_a_space_tells_keys_apart(hooks, call):
+    hooks.add("c7 ")
+
+    assert call("keys hooks").splitlines()[3].startswith(r"c7\x20 ")
+
+
 @pytest.mark.parametrize("key", ["c7", "-c 7'", " ", "redis://c7"])
 def test_the_advised_commands_pause_and_resume(parts, call, key):
     def follow_advice():

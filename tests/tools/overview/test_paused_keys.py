@@ -173,3 +173,4 @@ def test_retries_of_a_paused_key_make_neither_queue_nor_task_failing(tools):
         assert "Key “a” is paused, with 20 jobs." in text
         assert "failing" not in text.lower()
     assert "Its key “a” is paused." in tools.call(f"explain s {id_}")
+    assert "ago, for a key that is paused." in tools.call("tasks")  # It exits with 0.

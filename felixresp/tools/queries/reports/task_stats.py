@@ -139,6 +139,11 @@ class Tasks:
         return [row for row in self.rows if row.is_failing]
 
     @property
+    def is_alarming(self) -> bool:
+        """Tell whether a task is failing, other than for a paused key."""
+        return any(not row.is_key_paused for row in self.failing)
+
+    @property
     def needing_attention(self) -> Sequence[TaskRow]:
         return [row for row in self.rows if row.needs_attention]
 

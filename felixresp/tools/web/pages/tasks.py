@@ -30,7 +30,7 @@ async def tasks(visit: Visit) -> Page:
     context = {
         "found": found,
         "elsewhere": () if found.rows else await visit.elsewhere(key),
-        "alarm": bool(found.failing),
+        "alarm": found.is_alarming,
         "key": key,
         "task": task,
         "sort": sort,
