@@ -229,6 +229,39 @@ def test_old_paused_jobs_expire_and_free_their_lane():
     assert (jobs.describe()["expired"], jobs.describe()["keys"]) == (4, 0)
 
 
+def many_paused(settings):
+    """100 paused keys alternate with 20 jobs each. A job of another key follows."""
+    jobs, keys = Jobs(settings), [f"p{n}" for n in range(100)]
+    jobs.configure(f"key-rules '{' '.join(sorted(f'{key}:-1:0:0' for key in keys))}'")
+    jobs.add(*keys * 20, "live")
+    assert any(listed(jobs)["exact"] for _ in range(5))
+    return jobs
+
+
+def test_many_paused_keys_expire_in_small_steps():
+    jobs = many_paused("key-field k max-age-ms 10000")
+    jobs.wall_ms = 20_000
+
+    jobs.poll()
+
+    assert 0 < jobs.describe()["expired"] < 1000
+    for _ in range(10):
+        jobs.poll()
+    assert (jobs.describe()["expired"], jobs.describe()["keys"]) == (2001, 0)
+
+
+def test_a_large_trim_of_paused_jobs_rebuilds_the_lanes():
+    jobs = many_paused("key-field k")
+
+    jobs.script("XTRIM s MAXLEN 201")
+
+    assert jobs.group.limits.lanes is None
+    jobs.script("XGROUP RESUMEKEY s g p0")
+    assert drain(jobs) == [1801, 2001, 1901]
+    assert waiting(jobs, "KEY p7") == [("p7", 2)]
+    check_lanes(jobs)
+
+
 def test_the_list_has_each_state_and_selects():
     jobs = Jobs("key-field k key-max-in-flight 3")
     jobs.add(*"aaaaa")

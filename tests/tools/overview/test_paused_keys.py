@@ -58,6 +58,20 @@ def test_a_pause_stays_out_of_the_first_wait_and_hides_no_backlog(pause_ms, wait
     assert group(driver)["first-wait"] == wait_ms
 
 
+@pytest.mark.parametrize(("keys", "state"), [("aa", "runs"), ("ab", "unread")])
+def test_workers_get_a_minute_after_a_resume_unless_others_wait(keys, state):
+    clocked, driver = started("key-field k")
+    driver.script("XGROUP PAUSEKEY s g a")
+    enqueue(driver, keys)
+    clocked.advance(HOUR_MS)
+
+    driver.script("XGROUP RESUMEKEY s g a")
+
+    assert group(driver)["state"] == state
+    clocked.advance(MINUTE_MS)
+    assert group(driver)["state"] == "unread"
+
+
 def test_neither_a_rebuild_nor_an_idle_group_raises_an_alarm():
     clocked, driver = started("key-field k late-ms 1000")
     driver.script("XGROUP PAUSEKEY s g a")

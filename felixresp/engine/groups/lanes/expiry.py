@@ -16,8 +16,9 @@ from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream_settings import outbox_ms
 from felixresp.job_format import OUTBOX_MS
 
-_OWED_MAX: Final = 5000  # Per call, as is the number of masks.
+_OWED_MAX: Final = 5000  # Per call, as are the numbers of masks and bitmaps.
 _MASKS_MAX: Final = 2000
+_BITMAPS_MAX: Final = 10_000
 
 
 def aged_before(group: Group, wall_ms: int) -> EntryID:
@@ -78,11 +79,12 @@ def expire_aged(limits: DeliveryLimits, wall_ms: int) -> bool:
         return True
     if not _expire_owed(limits, before):
         return False
-    masks = group.passed_over.below(group.stream, before, _MASKS_MAX)
+    masks_max = min(_MASKS_MAX, _BITMAPS_MAX // max(limits.bitmaps_per_mask(), 1))
+    masks = group.passed_over.below(group.stream, before, masks_max)
     if masks:
         group.take_finished(masks)
         _count(group, count_bits(masks))
-        if len(masks) == _MASKS_MAX:
+        if len(masks) == masks_max:
             return False
     if group.head < before and group.stream.length > group.passed:
         _expire_unread(group, before)

@@ -199,10 +199,8 @@ class Lanes:
         self._take_rule(lane)
         for tail in tails:
             tail.count_memory(1)
-        if lane.owed is not None and was_strict != (lane.in_flight_max == 1):
-            for sort_key in list(lane.owed.ids_from(0)):  # That renews ``started``.
-                self.remove_owed(lane, sort_key & MAX_ID)
-                self.add_owed(group, lane, sort_key & MAX_ID)
+        if was_strict != (lane.in_flight_max == 1):
+            self._renew_started(group, lane)
         if lane.is_paused and not was_paused:
             self.to_pack.append(lane)
             self._waits().began_ms.setdefault(lane, now_ms)
@@ -212,6 +210,17 @@ class Lanes:
             self._waits().began_ms.setdefault(lane, 0)  # It was paused from the start.
         self.place(lane)
         self._end_wait(lane, now_ms, group.ledger.wall_ahead_ms)
+
+    def _renew_started(self, group: Group, lane: Lane) -> None:
+        """Follow the key into strict order, or out of it."""
+        if lane.started:
+            self.started = {id_ for id_ in self.started if self.owing[id_] is not lane}
+            lane.started = 0
+        elif lane.in_flight_max == 1 and lane.owed is not None:
+            for id_, owner in self.owing.items():
+                if owner is lane and group.has_started(id_):
+                    self.started.add(id_)
+                    lane.started += 1
 
     # --- rings
 

@@ -29,6 +29,8 @@ _SOON_MS: Final = 5  # Busy workers read ahead in their polls before the timer d
 _RETRY_MS: Final = 1000  # While writes are barred, or other groups use the memory.
 _GAP_MS: Final = 10  # Between the retries of all groups for which no reader waits.
 SLICES_MAX: Final = 10  # Cheap steps do up to this many slices of work at once.
+_NODE_ENTRIES: Final = 100  # By default, a node has no more.
+_BITMAPS_MAX: Final = 50_000
 
 
 def needs_limits(settings: Settings) -> bool:
@@ -47,8 +49,8 @@ class DeliveryLimits:
     __slots__ = (
         "_charged_ms", "_exempt_bytes", "_lane_bytes", "_rates", "_shape", "added",
         "aged_until", "breaker", "breaker_before", "expired", "group", "has_lanes",
-        "key_field", "key_rate", "lanes", "limited_ms", "now_ms", "prepared_for",
-        "priority_field", "rate", "rules",
+        "key_field", "key_rate", "lanes", "limited_ms", "now_ms", "opened_ms",
+        "prepared_for", "priority_field", "rate", "rules",
     )  # fmt: skip
 
     def __init__(self, group: Group) -> None:
@@ -72,6 +74,7 @@ class DeliveryLimits:
         self.aged_until: EntryID = MIN_ID  # No owed entry below this can expire.
         # Pending entries that a poll handed out as too old. The breaker ignores them.
         self.expired: set[EntryID] = set()
+        self.opened_ms = 0  # When a changed rule last opened the only lane with work.
         self.prepared_for = -1  # The command whose poll has read ahead.
         self._lane_bytes = self._exempt_bytes = 0  # As counted in the ledger.
 
@@ -94,10 +97,14 @@ class DeliveryLimits:
 
     def _follow_rules(self, keys: list[bytes]) -> None:
         lanes = self.lanes
-        if lanes is not None:
-            for key in keys:
-                if (lane := lanes.by_key.get(key)) is not None:
-                    lanes.follow_rule(self.group, lane, self.now_ms)
+        if lanes is None:
+            return
+        had_work = lanes.ready > 0
+        for key in keys:
+            if (lane := lanes.by_key.get(key)) is not None:
+                lanes.follow_rule(self.group, lane, self.now_ms)
+        if lanes.ready and not had_work:
+            self.opened_ms = self.now_ms
 
     def _configure_rates(self, rate: str, key_rate: str) -> None:
         """Set the rates. Only one that is turned off loses its windows."""
@@ -130,6 +137,15 @@ class DeliveryLimits:
 
     def count_packed(self) -> int:
         return 0 if self.lanes is None else self.lanes.packed
+
+    def bitmaps_per_mask(self) -> int:
+        """Estimate how many packed tails have entries in one node."""
+        return 0 if self.lanes is None else min(len(self.lanes.tails), _NODE_ENTRIES)
+
+    def before_clearing(self, masks: int) -> None:
+        """Drop the lanes if clearing so many masks in them would stall the server."""
+        if masks * self.bitmaps_per_mask() > _BITMAPS_MAX:
+            self.drop_lanes()
 
     def build_lanes(self) -> Lanes:
         group = self.group

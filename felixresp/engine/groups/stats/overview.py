@@ -349,6 +349,8 @@ class GroupStatus:
         """Since when entries have been waiting without any poll."""
         group = self.group
         began_ms = max(group.activity.positioned_ms, group.ledger.rates.began_ms)
+        if group.limits is not None:  # An autoscaler needs time after a key's resume.
+            began_ms = max(began_ms, group.limits.opened_ms)
         oldest_ms, paused = self.oldest_ms, self.paused_keys
         if paused.jobs and self.first_wait_ms and self.owed <= paused.owed:
             oldest_ms = self.new_ms  # The oldest entry may be a paused one.
