@@ -104,7 +104,7 @@ BUGS = (
     (
         "a new lane ignores its key's rule",
         "groups/lanes/lanes.py",
-        "if self.rules.by_key:",
+        "if self.rules.count:",
         "if False:",
     ),
     (
