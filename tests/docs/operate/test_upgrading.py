@@ -74,7 +74,7 @@ def test_the_rollback_takes_the_new_commands_from_the_manuals_users(tmp_path):
     assert "xjob|finish" not in users
 
 
-def test_the_rollback_takes_xdoctor_from_the_viewer_and_nothing_else(tmp_path):
+def test_the_rollback_takes_newer_rules_from_the_viewer_and_nothing_else(tmp_path):
     with ServerProcess.start(tmp_path) as server:
         shell = Shell(server.port)
         shell.run(Page("operate/acl.md").blocks("sh", "The dashboard")[0])
@@ -82,4 +82,5 @@ def test_the_rollback_takes_xdoctor_from_the_viewer_and_nothing_else(tmp_path):
 
         shell.run(*Page("upgrading/from-0.7.md").blocks("sh", "Roll back to 0.7.0"))
 
-        assert shell.run("ACL LIST") == before.replace(" +xdoctor", "") != before
+        known = before.replace(" +xdoctor", "").replace(" +xgroup|keys", "")
+        assert shell.run("ACL LIST") == known != before
