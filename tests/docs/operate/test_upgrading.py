@@ -83,4 +83,5 @@ def test_the_rollback_takes_newer_rules_from_the_viewer_and_nothing_else(tmp_pat
         shell.run(*Page("upgrading/from-0.7.md").blocks("sh", "Roll back to 0.7.0"))
 
         known = before.replace(" +xdoctor", "").replace(" +xgroup|keys", "")
-        assert shell.run("ACL LIST") == known != before
+        assert " +xdoctor" in before
+        assert shell.run("ACL LIST") == known
