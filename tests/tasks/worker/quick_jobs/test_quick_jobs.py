@@ -15,7 +15,7 @@ def backlog(start, server, client):
 
     def backlog(names, wait_max_s=0.01, long_s=1000):
         before = (
-            "import felixresp.tasks.worker.quick_jobs as q\n"
+            "import felixresp.tasks.worker.pool.quick_jobs as q\n"
             f"q._QUICK_S = 1000; q._WAIT_MAX_S = {wait_max_s}; q._LONG_S = {long_s}"
         )
         start(app=f"{work.func.__module__}:app", before=before)

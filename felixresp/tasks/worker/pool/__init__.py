@@ -24,8 +24,8 @@ from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.job_log import label, log_long_run
 from felixresp.tasks.worker.options import Options, log
-from felixresp.tasks.worker.process import KILLED, Process
-from felixresp.tasks.worker.quick_jobs import QuickJobs, takes_batches
+from felixresp.tasks.worker.pool.process import KILLED, Process
+from felixresp.tasks.worker.pool.quick_jobs import QuickJobs, takes_batches
 
 _RESTART_S = 1.0  # The shortest time from a process's start to its successor's.
 _FAILED_START_S = 5.0

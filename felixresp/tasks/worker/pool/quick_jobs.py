@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 
 from felixresp.tasks.worker.ipc import Assignment, Finished
-from felixresp.tasks.worker.process import Process
+from felixresp.tasks.worker.pool.process import Process
 
 _QUICK_S = 0.0005
 _WAIT_MIN_S = 0.004  # For a batch. Between these, it gets _QUICK_S for each slot.
