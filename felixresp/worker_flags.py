@@ -11,13 +11,14 @@ from collections.abc import Callable
 
 
 def add_flags(command: argparse.ArgumentParser) -> None:
-    command.add_argument(
+    processes = command.add_argument(
         "--processes",
         type=_between(int, 1, 1024),
         default=1,
         metavar="N",
         help="processes that run tasks (default: 1)",
     )
+    keep_abbreviations(command, processes, "--p", "--pr")
     command.add_argument(
         "--concurrency",
         type=_between(int, 1, 10_000),
@@ -40,6 +41,54 @@ def add_flags(command: argparse.ArgumentParser) -> None:
         help="time for running jobs to finish after SIGTERM (default: 25)",
     )
     command.add_argument(
+        "--burst",
+        action="store_true",
+        help="exit once there has been no job to run for 5 seconds",
+    )
+    _add_process_flags(command)
+    command.add_argument(
+        "--http",
+        type=_address,
+        metavar="[HOST:]PORT",
+        help="serve /health, /live and /metrics (default HOST: 127.0.0.1; * is all"
+        " IPv4 and IPv6 addresses)",
+    )
+    command.add_argument(
+        "--reload",
+        action="store_true",
+        help="restart when a Python file in the current directory changes",
+    )
+    _add_log_flags(command)
+    command.add_argument("--url", help="server URL (default: that of the app)")
+
+
+def keep_abbreviations(
+    command: argparse.ArgumentParser, flag: argparse.Action, *abbreviations: str
+) -> None:
+    """Accept abbreviations of a flag that a newer flag has made ambiguous."""
+    command.add_argument(
+        *abbreviations,
+        dest=flag.dest,
+        type=flag.type or str,
+        choices=flag.choices,
+        default=argparse.SUPPRESS,
+        help=argparse.SUPPRESS,
+    )
+
+
+def _add_process_flags(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "--preload",
+        action="store_true",
+        help="import the app once and fork the processes, which saves memory; the"
+        " import must leave no connection open (Linux)",
+    )
+    command.add_argument(
+        "--oom-guard",
+        action="store_true",
+        help="kill the largest process at 95%% of the container's memory limit",
+    )
+    command.add_argument(
         "--max-jobs",
         type=_between(int, 0, 10**12),
         default=0,
@@ -60,26 +109,24 @@ def add_flags(command: argparse.ArgumentParser) -> None:
         metavar="SECONDS",
         help="exit if the app cannot be loaded for so long (default: 300)",
     )
-    command.add_argument(
-        "--http",
-        type=_address,
-        metavar="[HOST:]PORT",
-        help="serve /health, /live and /metrics (default HOST: 127.0.0.1; * is all"
-        " IPv4 and IPv6 addresses)",
-    )
-    command.add_argument(
-        "--reload",
-        action="store_true",
-        help="restart when a Python file in the current directory changes",
-    )
-    command.add_argument(
+
+
+def _add_log_flags(command: argparse.ArgumentParser) -> None:
+    level = command.add_argument(
         "--log-level",
         type=str.lower,
         choices=("debug", "info", "warning", "error"),
         default="info",
         help="warning omits the lines of jobs that succeed (default: info)",
     )
-    command.add_argument("--url", help="server URL (default: that of the app)")
+    keep_abbreviations(command, level, "--l", "--lo", "--log", "--log-")
+    command.add_argument(
+        "--log-format",
+        type=str.lower,
+        choices=("text", "json"),
+        default="text",
+        help="json writes one object on each line (default: text)",
+    )
 
 
 def _size(text: str) -> int:

@@ -34,7 +34,7 @@ WAITS = (
 )
 BLAMED = (
     f"{WORKER_DIED} again and again soon after this job began: does the job exceed the"
-    " container's memory limit?"
+    " container's memory limit? With --oom-guard the worker survives that"
 )
 _MARKS = WORKER_DIED, f"{WorkerLost.__name__}: {WORKER_DIED}"
 _BEGUN = "suspect"

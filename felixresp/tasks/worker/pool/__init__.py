@@ -13,10 +13,8 @@ from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
-from functools import cached_property
 from typing import Protocol
 
-from felixresp.system.memory import usable_bytes
 from felixresp.tasks.errors import WorkerLost
 from felixresp.tasks.execution import Delivery
 from felixresp.tasks.outbox.running import RelayReport, RelayStatus
@@ -24,6 +22,9 @@ from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.job_log import label, log_long_run
 from felixresp.tasks.worker.options import Options, log
+from felixresp.tasks.worker.pool.memory import MemoryBudget
+from felixresp.tasks.worker.pool.oom_guard import guard_memory
+from felixresp.tasks.worker.pool.preload import Preloader
 from felixresp.tasks.worker.pool.process import KILLED, Process
 from felixresp.tasks.worker.pool.quick_jobs import QuickJobs, takes_batches
 
@@ -31,7 +32,6 @@ _RESTART_S = 1.0  # The shortest time from a process's start to its successor's.
 _FAILED_START_S = 5.0
 _FAILED_ISOLATION_S = 60.0
 _IDLE_S = 300.0  # Then an isolated process ends.
-_MEMORY_SHARE = 0.8  # Beyond it, jobs wait for the isolated processes that there are.
 _FILES_EACH = 6  # A process takes up to three descriptors; half stay for connections.
 _STARTING_MAX = min(os.cpu_count() or 1, 8)
 
@@ -59,6 +59,9 @@ class Pool:
         self.app: ipc.Ready | None = None
         self.relay = RelayStatus()
         self._quick_jobs = QuickJobs(options.concurrency, self._on_quick_jobs_overdue)
+        self._preloader = Preloader(options) if options.preload else None
+        self._memory = MemoryBudget(self._preloader)
+        self._guard: asyncio.Task[None] | None = None
         self._shared: list[Process] = []
         self._isolated: list[Process] = []
         self._waiting: deque[Assignment] = deque()
@@ -82,6 +85,12 @@ class Pool:
         is_intact = bool(self.app) and not self._has_crashed
         return is_intact or any(process.is_ready for process in self._shared)
 
+    def may_have_pid(self, pid: int) -> bool:
+        """Tell whether this may be a process whose exit status the pool awaits."""
+        if self._preloader and self._preloader.pid == pid:
+            return True
+        return any(each.may_have_pid(pid) for each in self._shared + self._isolated)
+
     def free_slots(self) -> int:
         free = sum([process.free_slots for process in self._shared])
         return min(free, self.slots - self.running)
@@ -92,6 +101,8 @@ class Pool:
 
     def open(self, tasks: asyncio.TaskGroup) -> None:
         self._tasks = tasks
+        if self._options.oom_guard:
+            self._guard = tasks.create_task(guard_memory(self._oom_candidates))
         self._adjust()
 
     def run(self, jobs: list[Assignment]) -> None:
@@ -133,9 +144,18 @@ class Pool:
     def close(self) -> None:
         """End all processes, and give back their jobs."""
         self._is_closed.set()
+        if self._guard:
+            self._guard.cancel()
+        if self._preloader:
+            self._preloader.close()
         for process in self._shared + self._isolated:
             process.end()
         self._assign()
+
+    async def wait_closed(self) -> None:
+        """End the preloading process, once all others have ended."""
+        if self._preloader:
+            await self._preloader.wait_closed()
 
     def untimed_runs(self, least_s: float) -> list[tuple[Process, Assignment, float]]:
         """Return the jobs without a timeout that have run so long, with their times."""
@@ -334,9 +354,7 @@ class Pool:
         starting = sum(not process.has_loaded for process in usable)
         if starting >= min(len(self._to_isolate), _STARTING_MAX):
             return False
-        sizes = [process.resident_bytes for process in self.processes]
-        needed = sum(sizes) + (starting + 1) * max(sizes, default=0)
-        has_memory = needed <= _MEMORY_SHARE * self._usable_bytes
+        has_memory = self._memory.allows(self.processes, starting + 1)
         has_files = len(usable) < os.sysconf("SC_OPEN_MAX") // _FILES_EACH
         if not usable or (has_memory and has_files):
             return True
@@ -346,13 +364,18 @@ class Pool:
             log.warning(text, "ulimit -n" if has_memory else "memory", len(usable))
         return False
 
-    @cached_property
-    def _usable_bytes(self) -> int:
-        return usable_bytes()
+    def _oom_candidates(self) -> list[Process]:
+        """Return what ``--oom-guard`` may kill: nothing while no job runs."""
+        processes = self._shared + self._isolated if self.running else []
+        return [process for process in processes if process.pid]
 
     def _start(self, kind: list[Process]) -> None:
-        is_isolated = kind is self._isolated
-        process = Process(self._options, self._on_report, is_isolated=is_isolated)
+        process = Process(
+            self._options,
+            self._on_report,
+            is_isolated=kind is self._isolated,
+            preloader=self._preloader,
+        )
         kind.append(process)
         self._tasks.create_task(self._follow(kind, process))
 

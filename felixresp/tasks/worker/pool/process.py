@@ -18,9 +18,12 @@ from felixresp.tasks.errors import WorkerLost, timed_out
 from felixresp.tasks.worker import ipc, report_pipe
 from felixresp.tasks.worker.job_log import log_long_run
 from felixresp.tasks.worker.options import Options, log
+from felixresp.tasks.worker.pool.preload import Fork, Preloader
+from felixresp.tasks.worker.pool.spawning import describe_exit, kill_group, spawn
 
 KILLED = "Its process was killed."
-_MAIN = "from felixresp.tasks.worker.child import main; main()"
+_MODULE = "felixresp.tasks.worker.child"
+_TOO_LARGE = "was killed by --oom-guard, since the container's memory was nearly full"
 _EXIT_S = 5.0  # For cancelled tasks, stop hooks and atexit functions.
 _UNEXPLAINED_S = 5.0
 _KILL_S = 5.0  # For a process to end a killed job by itself.
@@ -35,8 +38,10 @@ class Process:
         on_report: Callable[[Process, ipc.Report], None],
         *,
         is_isolated: bool,
+        preloader: Preloader | None = None,
     ) -> None:
         self._options = options
+        self._preloader = preloader
         self._on_report = on_report
         self.is_isolated = is_isolated  # It runs one job at a time, and only on demand.
         self.jobs: dict[int, ipc.Assignment] = {}  # By slot.
@@ -46,10 +51,11 @@ class Process:
         self.is_recycled = False  # It gets no more jobs.
         self.is_ending = False  # By the supervisor's wish, and for no job's fault.
         self.began = self.idle_since = time.monotonic()
-        self._process: asyncio.subprocess.Process | None = None
+        self._process: asyncio.subprocess.Process | Fork | None = None
         self._pipe_fd: int | None = None
         self._is_frozen = False
         self._is_killed = False
+        self._is_too_large = False
         self._has_exited = asyncio.Event()  # With its subprocesses, if it was killed.
         self._is_lent = False  # To one job.
         self._has_leftovers = False  # A killed job may have left subprocesses.
@@ -70,6 +76,12 @@ class Process:
     def resident_bytes(self) -> float:
         return self._activity.resident[0] if self.is_ready else 0
 
+    @property
+    def pid(self) -> int | None:
+        """Return its ID while it runs."""
+        process = self._process
+        return process.pid if process and process.returncode is None else None
+
     def may_have_pid(self, pid: int) -> bool:
         """Tell whether this may be its ID, which is not known while it starts."""
         return self._process is None or self._process.pid == pid
@@ -84,12 +96,12 @@ class Process:
         if self.is_isolated:  # It gets no quick jobs, and descriptors limit its kind.
             self._close_pipe()
         reading = asyncio.create_task(self._read())
-        if self.is_ending:
+        if self._is_killed:  # While it started.
             self.kill()
         status = await process.wait()
         self.is_ready = False
         if status or self.jobs or self._has_leftovers:
-            self._kill_group()
+            kill_group(process.pid)
             await _wait_for_group(process.pid)
         self._has_exited.set()
         with suppress(OSError):  # A task's own child may keep the socket open.
@@ -98,9 +110,9 @@ class Process:
         self.collect()
         self._close_pipe()
         self._writer.close()
-        if status < 0:
-            return f"was killed by signal {-status} ({signal.strsignal(-status)})"
-        return f"exited with status {status}"
+        if self._is_too_large and status == -signal.SIGKILL:
+            return _TOO_LARGE
+        return describe_exit(status)
 
     def __str__(self) -> str:
         return f"process {self._process.pid}" if self._process else "a process"
@@ -169,8 +181,14 @@ class Process:
 
     def kill(self) -> None:
         self._is_frozen = self._is_killed = True
-        if self._process and self._process.returncode is None:
-            self._kill_group()
+        if pid := self.pid:
+            kill_group(pid)
+
+    async def kill_for_memory(self) -> None:
+        """Kill it, and wait until its memory is free."""
+        self._is_too_large = not self._is_killed
+        self.kill()
+        await self._has_exited.wait()
 
     def has_begun(self, slot: int) -> bool:
         return bool(self._activity.began[slot])
@@ -257,7 +275,7 @@ class Process:
             self.is_ending = True
             self.kill()
 
-    async def _start(self) -> asyncio.subprocess.Process:
+    async def _start(self) -> asyncio.subprocess.Process | Fork:
         slots = len(self._free)
         self._socket, theirs = socket.socketpair()
         self._pipe_fd, their_pipe_fd = os.pipe()
@@ -266,13 +284,10 @@ class Process:
             memory.truncate(ipc.Activity.size(slots))
             self._activity = ipc.Activity(memory.fileno(), slots)
             shared = theirs.fileno(), memory.fileno(), their_pipe_fd
-            # In a session of its own it misses Ctrl-C, and is killed with its children.
-            self._process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-P", "-c", _MAIN, *map(str, (os.getpid(), *shared))),
-                stdin=asyncio.subprocess.DEVNULL,
-                pass_fds=shared,
-                start_new_session=True,
-            )
+            if self._preloader:
+                self._process = await self._preloader.fork(shared)
+            else:
+                self._process = await spawn(_MODULE, shared)
         self._reader, self._writer = await asyncio.open_connection(sock=self._socket)
         self._writer.write(ipc.frame((self._options, slots, [os.getcwd(), *sys.path])))
         return self._process
@@ -291,11 +306,6 @@ class Process:
         if self.is_ready:
             log.warning("%s has not exited within %g s: killing it", self, _EXIT_S)
             self.kill()
-
-    def _kill_group(self) -> None:
-        if self._process:
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(self._process.pid, signal.SIGKILL)
 
     async def _read(self) -> None:
         received = bytearray()

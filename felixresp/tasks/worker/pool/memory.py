@@ -1,0 +1,51 @@
+"""Whether the worker's memory allows more isolated processes."""
+
+from __future__ import annotations
+
+import time
+from functools import cached_property
+
+from felixresp.system.memory import proportional_bytes, usable_bytes
+from felixresp.tasks.worker.pool.preload import Preloader
+from felixresp.tasks.worker.pool.process import Process
+
+_SHARE = 0.8  # Beyond it, jobs wait for the isolated processes that there are.
+_MEASURE_S = 1.0
+_PAUSE_FACTOR = 20  # Measuring gigabytes is slow, and stalls the supervisor.
+
+
+class MemoryBudget:
+    def __init__(self, preloader: Preloader | None) -> None:
+        self._preloader = preloader
+        self._sizes: dict[int, tuple[int, int]] = {}  # PSS and private, by process ID.
+        self._measure_at = 0.0
+
+    def allows(self, processes: list[Process], new: int) -> bool:
+        """Tell whether so many new processes fit, each as large as the largest."""
+        sizes = [process.resident_bytes for process in processes]
+        largest = max(sizes, default=0)
+        if not self._preloader:
+            return sum(sizes) + new * largest <= self._limit
+        # Fast path: it fits even if no page is shared with the preloading process.
+        if sum(sizes) + (new + 1) * largest <= self._limit:
+            return True
+        pids = [self._preloader.pid, *(process.pid for process in processes)]
+        try:
+            return self._shared_total(list(filter(None, pids)), new) <= self._limit
+        except OSError:  # The kernel does not tell, or a process has just ended.
+            return sum(sizes) + new * largest <= self._limit
+
+    def _shared_total(self, pids: list[int], new: int) -> int:
+        """Count shared pages once. A new fork adds only private memory."""
+        if (began := time.monotonic()) >= self._measure_at:
+            self._sizes = {pid: proportional_bytes(pid) for pid in pids}
+            now = time.monotonic()
+            self._measure_at = now + max(_MEASURE_S, _PAUSE_FACTOR * (now - began))
+        known = [self._sizes[pid] for pid in pids if pid in self._sizes]
+        new += len(pids) - len(known)
+        largest = max((private for _, private in known), default=0)
+        return sum(pss for pss, _ in known) + new * largest
+
+    @cached_property
+    def _limit(self) -> float:
+        return _SHARE * usable_bytes()

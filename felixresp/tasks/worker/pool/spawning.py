@@ -1,0 +1,33 @@
+"""Start a process of the worker as a new Python, and say how a process has ended."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+
+async def spawn(module: str, descriptors: Sequence[int]) -> asyncio.subprocess.Process:
+    """Run a module's ``main``. In a session of its own it misses Ctrl-C, and is killed
+    with its children."""
+    code = f"from {module} import main; main()"
+    return await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-c", code, *map(str, (os.getpid(), *descriptors))),
+        stdin=asyncio.subprocess.DEVNULL,
+        pass_fds=descriptors,
+        start_new_session=True,
+    )
+
+
+def kill_group(group_id: int) -> None:
+    with suppress(ProcessLookupError, PermissionError):
+        os.killpg(group_id, signal.SIGKILL)
+
+
+def describe_exit(status: int) -> str:
+    if status < 0:
+        return f"was killed by signal {-status} ({signal.strsignal(-status)})"
+    return f"exited with status {status}"
