@@ -81,8 +81,9 @@ def test_a_plain_apps_jobs_run_in_the_transaction_of_a_test(python):
     assert tests.wait(WAIT_S) == 0
 
 
-def test_the_backends_worker_finds_schedules_in_the_settings(python, client):
-    python("-m", "django", "felixresp_worker", "--settings", "settings")
+@pytest.mark.parametrize("flags", [[], ["--preload", "--b=default"]])
+def test_the_backends_worker_finds_schedules_in_the_settings(python, client, flags):
+    python("-m", "django", "felixresp_worker", "--settings", "settings", *flags)
 
     key = until(lambda: client.keys("{default}:result:*-0"))[0]
     assert json.loads(client.get(key))["return_value"] is True

@@ -183,3 +183,27 @@ def test_rows_move_while_processes_are_recycled_and_die(start, shop, echo):  # n
     shop.run(f"{INSERT} (task) VALUES ('die')")
     until(lambda: not shop.rows)
     assert add(shop, echo, [2])[0].result(WAIT_S) == 2
+
+
+@pytest.mark.slow
+def test_a_burst_empties_the_outbox_beside_a_stalled_relay(start, shop, echo, client):  # noqa: F811
+    before = "import felixresp.tasks.worker.burst as b; b.EMPTY_S = 0.1"
+    assert start("--burst", app=SAMPLE, before=before).process.wait(WAIT_S) == 0
+    (status,) = client.keys("*:outbox:*:works")
+    client.set(status.removesuffix(":works"), "another relay")
+    (job,) = add(shop, echo, [1])
+    shop.run(f"{INSERT} (queue, task) VALUES ('gone', 'echo')")
+    shop.run("ALTER TABLE felixresp_outbox RENAME TO migrating")
+    worker = start("--burst", app=SAMPLE, before=before)
+
+    def polls():
+        return client.info("commandstats")["cmdstat_xpoll"]["calls"]
+
+    until(lambda: "cannot relay the outbox" in worker.log)
+    enough = polls() + 8
+    until(lambda: polls() > enough)
+    assert "has ended" not in worker.log
+    shop.run("ALTER TABLE migrating RENAME TO felixresp_outbox")
+
+    assert worker.process.wait(WAIT_S) == 0
+    assert (job.result(0), shop.rows) == (1, 1)

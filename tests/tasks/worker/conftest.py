@@ -19,6 +19,9 @@ from tests.tasks.worker import sample
 
 SAMPLE = "tests.tasks.worker.sample:app"
 _MAIN = "from felixresp.cli import main; raise SystemExit(main())"
+also_preloaded = pytest.mark.parametrize(
+    "start", [[], ["--preload"]], ids=["spawned", "preloaded"], indirect=True
+)
 
 
 class Command:
@@ -58,12 +61,14 @@ class Command:
 
 
 @pytest.fixture
-def start(server, client, tmp_path):  # noqa: ARG001
+def start(server, client, tmp_path, request):  # noqa: ARG001
+    """Its parameter, if any, is a list of flags for each worker."""
     started = []
+    flags = getattr(request, "param", [])
 
     def start(*words, app=SAMPLE, url=server.url, before="", fork=True):
         sample.app.url = url
-        started.append(Command(tmp_path, url, [app, *words], before, fork=fork))
+        started.append(Command(tmp_path, url, [app, *words, *flags], before, fork=fork))
         return started[-1]
 
     yield start

@@ -8,12 +8,13 @@ import pytest
 
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import has_ended
+from tests.tasks.worker.conftest import also_preloaded, has_ended
 
 pytestmark = pytest.mark.slow
 _APP = "from felixresp.tasks import App\napp = App()\napp.task(name='x')(lambda: 0)\n"
 
 
+@also_preloaded
 def test_recycling_interrupts_no_job_and_runs_the_hooks(start, tmp_path):
     worker = start("--max-jobs=3", "--queues=default")
     long = sample.wait_for.enqueue("end")
@@ -31,6 +32,7 @@ def test_recycling_interrupts_no_job_and_runs_the_hooks(start, tmp_path):
     assert worker.pids("closed") == worker.pids("opened")
 
 
+@also_preloaded
 def test_a_process_that_has_grown_is_recycled(start):
     start("--max-memory=200mb", "--queues=default")
 
@@ -42,6 +44,7 @@ def test_a_process_that_has_grown_is_recycled(start):
     until(lambda: has_ended(grown))
 
 
+@also_preloaded
 def test_tasks_learn_of_a_shutdown_and_async_ones_are_cancelled(start, client):
     patient = "from felixresp.worker import signals; signals._FORWARDED_S = 1000"
     worker = start("--drain-timeout=1000", "--queues=default", before=patient)
@@ -65,6 +68,7 @@ def test_tasks_learn_of_a_shutdown_and_async_ones_are_cancelled(start, client):
         assert f"{job.id} attempt 1 was interrupted by the shutdown" in worker.log
 
 
+@also_preloaded
 def test_a_worker_whose_app_never_loads_exits(start, tmp_path):
     (tmp_path / "shop.py").write_text(f"{_APP}import time; time.sleep(1000)")
 
@@ -74,6 +78,7 @@ def test_a_worker_whose_app_never_loads_exits(start, tmp_path):
     assert "--start-timeout" in worker.log
 
 
+@also_preloaded
 def test_a_start_hook_that_fails_ends_the_worker(start, tmp_path):
     (tmp_path / "shop.py").write_text(f"{_APP}app.on_start(lambda: 1 / 0)")
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.waiting import WAIT_S
 from tests.tasks.worker import misbehaving
-from tests.tasks.worker.conftest import dead_letters
+from tests.tasks.worker.conftest import also_preloaded, dead_letters
 
 pytestmark = pytest.mark.slow(everywhere=True)
 
@@ -29,6 +29,7 @@ def test_a_failure_hook_has_its_own_time(worker, client):
         assert worker.pids(f"{job.id}.alerting") == worker.pids(f"{job.id}.alerted")
 
 
+@also_preloaded
 def test_a_failure_hook_that_crashes_changes_no_outcome(worker, client):
     misbehaving.fail_and_crash.enqueue()
 

@@ -14,6 +14,7 @@ from felixresp.cli.jobs import command, killing
 from felixresp.tasks import JobStatus
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker.cancelling import endless
+from tests.tasks.worker.conftest import also_preloaded
 
 pytestmark = pytest.mark.slow
 
@@ -63,6 +64,7 @@ def test_a_cancelled_job_keeps_its_key_and_stays_cancelled(worker, tmp_path):
     assert "is lost" not in worker.log
 
 
+@also_preloaded
 def test_a_kill_ends_the_code_and_spares_the_neighbour(worker, tmp_path):
     beside = endless.wait_for.enqueue("end")
     worker.pids("end.began")
@@ -77,6 +79,7 @@ def test_a_kill_ends_the_code_and_spares_the_neighbour(worker, tmp_path):
     assert not (tmp_path / "failed").exists()
 
 
+@also_preloaded
 def test_threads_and_subprocesses_are_killed_after_the_neighbours(worker, tmp_path):
     beside = endless.wait_for.enqueue("end")
     worker.pids("end.began")
@@ -137,6 +140,7 @@ def test_a_cancelled_job_is_not_blamed_for_a_slow_loop(worker, tmp_path):
     assert len(worker.pids("go.began")) == 1
 
 
+@also_preloaded
 def test_a_killed_job_keeps_its_key_until_its_subprocess_has_exited(worker, start):
     job = endless.in_popen.using(key="k").enqueue("a")
     successor = endless.is_alone.using(key="k").enqueue("a")
@@ -152,6 +156,7 @@ def test_a_killed_job_keeps_its_key_until_its_subprocess_has_exited(worker, star
     assert successor.result(WAIT_S)
 
 
+@also_preloaded
 def test_a_drain_ends_the_subprocess_of_a_cancelled_job(start, server):
     endless.app.url = server.url
     old = start("--drain-timeout=2", app=endless.__name__)

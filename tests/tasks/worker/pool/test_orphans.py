@@ -39,21 +39,23 @@ def test_an_awaited_child_keeps_its_exit_status():
 @pytest.mark.slow
 @needs("user namespaces")
 @pytest.mark.usefixtures("client")
-def test_programs_that_tasks_leave_behind_are_reaped(server, tmp_path):
+@pytest.mark.parametrize("flags", [[], ["--preload"]])
+def test_programs_that_tasks_leave_behind_are_reaped(server, tmp_path, flags):
     source, log = tmp_path / "jobs.py", tmp_path / "log"
     source.write_text(SOURCE.format(url=server.url))
     jobs = runpy.run_path(str(source))
     command = *PID_NAMESPACE, sys.executable, "-m", "felixresp", "worker", "jobs"
     env = environment() | {"PYTHONPATH": str(ROOT)}
     with log.open("w") as file:
-        outer = subprocess.Popen(command, cwd=tmp_path, env=env, stderr=file)
+        outer = subprocess.Popen([*command, *flags], cwd=tmp_path, env=env, stderr=file)
     try:
         for job in [jobs["leave"].enqueue() for _ in range(10)]:
             assert job.result(WAIT_S) == 7
         (worker,) = children(outer.pid)
-        until(lambda: len(children(worker)) == 1)
+        until(lambda: len(children(worker)) == 1 + len(flags))
 
-        os.kill(children(worker)[0], signal.SIGKILL)
+        for child in children(worker):
+            os.kill(child, signal.SIGKILL)
         until(lambda: "was killed by signal 9" in log.read_text())
     finally:
         outer.kill()

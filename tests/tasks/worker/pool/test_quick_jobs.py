@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker.conftest import dead_letters
-from tests.tasks.worker.quick_jobs.quick import SLOTS, app, work
+from tests.tasks.worker.pool.quick import SLOTS, app, work
 
 pytestmark = pytest.mark.slow
 

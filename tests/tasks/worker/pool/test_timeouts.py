@@ -8,12 +8,13 @@ import pytest
 
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import dead_letters, has_ended
+from tests.tasks.worker.conftest import also_preloaded, dead_letters, has_ended
 
 TIMEOUT = "TaskTimeout: the task ran longer than its timeout of 0.5 s\n"
 
 
 @pytest.mark.slow
+@also_preloaded
 def test_a_timeout_disturbs_no_other_job(start, client, tmp_path):
     worker = start("--queues=default")
     beside = sample.wait_for.enqueue("end")
@@ -42,6 +43,7 @@ def test_a_timeout_disturbs_no_other_job(start, client, tmp_path):
 
 
 @pytest.mark.slow
+@also_preloaded
 def test_a_crash_costs_no_other_job_an_attempt(start, client, tmp_path):
     worker = start("--queues=default")
     names = ["a", "b"]
@@ -87,6 +89,7 @@ def test_an_app_that_loads_only_once_runs_jobs_with_a_timeout(start, client, tmp
 
 
 @pytest.mark.slow
+@also_preloaded
 def test_nothing_leaks_from_the_worker_or_a_job_to_the_next(start):
     start("--concurrency=1", "--queues=default")
     tasks = [sample.swap_tenant, sample.aswap_tenant] * 2

@@ -1,0 +1,103 @@
+"""``--burst``: the worker exits when it has run out of jobs, and not before."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from felixresp.tasks.worker import Options, burst, run
+from tests.support.server_process import ServerProcess, free_port
+from tests.support.waiting import WAIT_S, until
+from tests.tasks.worker import sample
+from tests.tasks.worker.conftest import SAMPLE
+
+SHORT = "import felixresp.tasks.worker.burst as b; b.EMPTY_S = 0.1"
+
+
+def ends_at(monkeypatch, poll, outbox=lambda _: None):
+    """Return the second at which a burst of the streams a and b ends, within 30."""
+    one = burst.Burst()
+    for now in range(30):
+        clock = SimpleNamespace(monotonic=lambda: now)  # noqa: B023
+        monkeypatch.setattr(burst, "time", clock)
+        for stream in "ab":
+            if answer := poll(stream, now):
+                is_empty, errors = answer
+                one.note_poll(stream, is_empty=is_empty, errors=errors)
+        if one.has_ended("ab", outbox(now)):
+            return now
+    return None
+
+
+@pytest.mark.parametrize(
+    ("poll", "end"),
+    [
+        pytest.param(lambda *_: (True, 0), 5, id="empty"),
+        pytest.param(lambda s, now: ((s, now) != ("b", 4), 0), 10, id="a job"),
+        pytest.param(lambda s, _: (s == "a", 0), None, id="refused polls"),
+        pytest.param(
+            lambda s, now: (s == "a" or now < 3) and (True, 0), None, id="no reply"
+        ),
+        pytest.param(
+            lambda _, now: not 2 < now < 10 and (True, now >= 10), 16, id="an outage"
+        ),
+    ],
+)
+def test_each_stream_must_be_empty_for_five_seconds(monkeypatch, poll, end):
+    assert ends_at(monkeypatch, poll) == end
+
+
+@pytest.mark.parametrize(
+    ("outbox", "end"),
+    [
+        pytest.param(lambda now: now, 5, id="empty"),
+        pytest.param(lambda now: min(now, 3), None, id="rows stay"),
+        pytest.param(lambda now: now if now >= 20 else -float("inf"), 25, id="late"),
+    ],
+)
+def test_the_outbox_must_be_empty_too(monkeypatch, outbox, end):
+    assert ends_at(monkeypatch, lambda *_: (True, 0), outbox) == end
+
+
+@pytest.mark.slow
+def test_a_burst_runs_what_is_due_and_leaves_the_rest(start, server, client, tmp_path):
+    sample.app.url = server.url
+    long, parent = sample.wait_for.enqueue("end"), sample.total.enqueue(3)
+    later = sample.add.using(run_after=timedelta(hours=1)).enqueue(1, 2)
+    worker = start("--burst", before=SHORT)
+    assert parent.result(WAIT_S) == 6
+
+    def polls():
+        return client.info("commandstats")["cmdstat_xpoll"]["calls"]
+
+    enough = polls() + 20
+    until(lambda: polls() > enough)
+    assert "has ended" not in worker.log
+    (tmp_path / "end").touch()
+
+    assert worker.process.wait(WAIT_S) == 0
+    assert long.result(0) == 1
+    assert later.state() == "scheduled"
+
+
+@pytest.mark.slow
+def test_a_burst_waits_for_a_server_that_is_down(start, tmp_path):
+    port = free_port()
+    with ServerProcess.start(tmp_path / "data", port=port) as server:
+        sample.app.url = server.url
+        job = sample.add.enqueue(1, 2)
+    count = "import felixresp.worker.client as c; "
+    count += "c.Client._log_outage = lambda *_: c.warn('down')\n"
+    worker = start("--burst", "--queues=default", url=server.url, before=count + SHORT)
+    until(lambda: worker.log.count("down") > 4)
+
+    with ServerProcess.start(tmp_path / "data", port=port):
+        assert worker.process.wait(WAIT_S) == 0
+        assert job.result(0) == 3
+
+
+def test_a_burst_cannot_reload():
+    with pytest.raises(SystemExit, match="only one of them"):
+        run(Options(SAMPLE, burst=True, reload=True))
