@@ -28,7 +28,7 @@ spec:
           image: registry.example/shop:1
           command: [felixresp, worker, "shop:tasks"]
           # * is IPv4 and IPv6.
-          args: [--concurrency=8, --drain-timeout=25, "--http=*:9400"]
+          args: [--concurrency=8, --drain-timeout=25, --oom-guard, "--http=*:9400"]
           env:
             - name: QUEUE_PASSWORD
               valueFrom:
@@ -40,6 +40,8 @@ spec:
             - {name: tmp, mountPath: /tmp}
           resources:
             requests: {cpu: "1", memory: 256Mi}
+            # --oom-guard kills the largest process at 95% of this.
+            limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
