@@ -16,10 +16,11 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 from redis.exceptions import NoPermissionError
 
 from felixresp.client import cancelling
+from felixresp.client.job_state import Located, by_result
 from felixresp.client.round_trips import raise_first_error, run_trips
 from felixresp.client.step_format import KEEP_MS, SIGNALS_MAX, steps_key
 from felixresp.client.waking import send_signal
-from felixresp.job_format import result_key, time_of
+from felixresp.job_format import GROUP, result_key, time_of
 from felixresp.tasks.connection import in_thread
 from felixresp.tasks.deploy.search import Found, Search
 from felixresp.tasks.deploy.streams import all_streams
@@ -333,16 +334,22 @@ class Job(Generic[R_co]):
         """
         return await in_thread(self.cancel, any_state=any_state)
 
-    def free_name(self) -> bool:
+    def free_name(self, *, discard: bool = False) -> bool:
         """Free the name of a job that has ended, so that ``once`` adds a new job.
 
         The name is freed only while it is this job's, so callers that race with the
-        same job get one new job. The job and its result stay. Discard a dead letter
-        whose name you free: if it were redriven, it would run beside the new job.
+        same job get one new job. The job's result stays.
+
+        Args:
+            discard: If the job is a dead letter, discard that first, even if the name
+                is no longer this job's. Otherwise a redrive would run it beside the
+                new job. If a redrive has made a job succeed that was ``FAILED`` when
+                last read, it keeps its name.
 
         Returns:
-            Whether this call freed the name. It is ``False`` if the name is free or has
-            a newer job, and also if the request was resent after a lost reply.
+            Whether this call freed the name. It is ``False`` if the name is free, has a
+            newer job or is kept after a redrive, and also if the request was resent
+            after a lost reply.
 
         Raises:
             ValueError: The job can still run: it is scheduled, waiting, running,
@@ -366,7 +373,9 @@ class Job(Generic[R_co]):
                 " find(name), and free its name there"
             )
             raise ValueError(msg)
-        self._check_ended()
+        found = self._check_ended()
+        if discard and not self._forestall_redrive(found):
+            return False
         key, value = self._name
         try:
             return bool(self.task.app.server.call("DELEX", key, "IFEQ", value))
@@ -375,27 +384,48 @@ class Job(Generic[R_co]):
             msg = f"{error}; free_name needs the ACL rule {rule}"
             raise NoPermissionError(msg) from None
 
-    async def afree_name(self) -> bool:
+    async def afree_name(self, *, discard: bool = False) -> bool:
         """Free the job's name from ``async`` code.
 
-        It has the result and errors of ``free_name``.
+        It has the parameters, result and errors of ``free_name``.
         """
-        return await in_thread(self.free_name)
+        return await in_thread(self.free_name, discard=discard)
 
-    def _check_ended(self) -> None:
-        """Raise ValueError if the job can still run."""
+    def _forestall_redrive(self, found: Located) -> bool:
+        """Discard the job if it is dead. Return False if a redrive came first and has
+        succeeded, and raise ValueError if that can still run."""
+        has_failed = found.state == "dead" or self.status is JobStatus.FAILED
+        while found.state == "dead":
+            if self._discard(found):
+                return True
+            found = self._check_ended()  # It was redriven, or discarded already.
+        if not has_failed:
+            return True
+        ended = run_trips(by_result([self._stream], self.id), self.task.app.server.send)
+        return ended.state != "succeeded"
+
+    def _discard(self, dead: Located) -> bool:
+        command = "XDLQ", "DISCARD", dead.stream, GROUP, dead.entry_id
         try:
-            state = self._locator.state_in_queue()
+            return bool(self.task.app.server.call(*command))
+        except NoPermissionError as error:
+            msg = f"{error}; free_name(discard=True) needs the ACL rule +xdlq|discard"
+            raise NoPermissionError(msg) from None
+
+    def _check_ended(self) -> Located:
+        """Find the job in its queue, and raise ValueError if it can still run."""
+        try:
+            found = self._locator.in_queue()
         except NoPermissionError as error:
             msg = f"{error}; free_name needs the ACL rules +xjob|get +xjob|scan"
             raise NoPermissionError(msg) from None
-        if state in _NO_MORE_RUNS:
-            return
-        if state == "cancelling":
+        if found.state in _NO_MORE_RUNS:
+            return found
+        if found.state == "cancelling":
             advice = 'wait until its code has ended, when state() is not "cancelling"'
         else:
             advice = "wait for its end, or call cancel(any_state=True) first"
-        msg = f"job {self.id} is {state}, so it keeps its name: {advice}"
+        msg = f"job {self.id} is {found.state}, so it keeps its name: {advice}"
         raise ValueError(msg)
 
     @cached_property

@@ -78,8 +78,8 @@ class Locator:
         self._last_seen = found.stream, found.entry_id
         return found
 
-    def state_in_queue(self) -> str:
-        """Return the state of a job whose place is known, or "unknown" if it has left.
+    def in_queue(self) -> Located:
+        """Find a job whose place is known. Its state is "unknown" if it has left.
 
         Unlike ``locate`` this trusts no result, which may be stored before the job's
         code has ended. It looks in the order in which a job moves, and so misses none:
@@ -93,7 +93,7 @@ class Locator:
             from_ticket = _cursor_at(int(ticket.partition("-")[0]))
             found = self._scan(stream, "all", from_ticket)
             found = found or self._scan(stream, "cancelling", "0")
-        return found.state if found else "unknown"
+        return found or Located("unknown")
 
     def _scan(self, stream: str, part: str, cursor: str) -> Located | None:
         """Scan a part of the stream, from the cursor to its end."""

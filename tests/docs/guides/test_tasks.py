@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import socket
 import sqlite3
@@ -20,6 +21,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from felixresp.client.round_trips import fields_of
+from felixresp.job_format import result_key
 from felixresp.tasks import App, JobFailed, SerializationError
 from felixresp.tasks.testing import InlineWorker
 from tests.docs.support.commands import lines, parse
@@ -276,6 +278,21 @@ def test_a_moved_reminder_is_sent_once(shop):
     shop.read("Free a name")
 
     assert shop.outcomes() == ["done"]
+
+
+def test_a_replaced_job_leaves_no_dead_letter(shop):
+    shop.read("Free a name")
+    shop.send.using(once="order-18").enqueue("ann@example.com", 18)
+    ((entry_id, _, _),) = shop.ask("XPOLL", "mail", "workers", "w")
+    shop.ask("XNACK", "mail", "workers", "FATAL", "IDS", 1, entry_id)
+    failed = json.dumps({"status": "FAILED", "error": "declined"})
+    shop.ask("SET", result_key("mail", shop.send.find("order-18").id), failed)
+
+    shop.send_again("bob@example.com", 18)
+
+    assert shop.ask("XDLQ", "LEN", "mail", "workers") == 0
+    shop.work()
+    assert shop.send.find("order-18").return_value == "sent order 18 to bob@example.com"
 
 
 def test_the_state_of_a_job(shop):

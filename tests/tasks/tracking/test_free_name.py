@@ -196,3 +196,136 @@ def test_a_refusal_names_rules_that_suffice(app, client, echo, sign_in, command)
     client.execute_command("ACL SETUSER app", *rules.split())
 
     assert job.free_name()
+
+
+def dead_job(echo, worker, delay=None):
+    job = echo.using(once="a", run_after=delay).enqueue("fail")
+    worker.run_until_empty()
+    return job
+
+
+def redrive(app):
+    streams = app.queue("default").streams
+    return sum(app.server.call("XDLQ", "REDRIVE", s, "workers", "ALL") for s in streams)
+
+
+@pytest.fixture
+def before_discard(monkeypatch):
+    """Calls a function just before the next XDLQ DISCARD is sent."""
+    round_trip, functions = connection._round_trip, []
+
+    def interfere(link, commands):
+        if functions and ("XDLQ", "DISCARD") in [one[:2] for one in commands]:
+            functions.pop()()
+        return round_trip(link, commands)
+
+    monkeypatch.setattr(connection, "_round_trip", interfere)
+    return functions.append
+
+
+@now_and_later
+@pytest.mark.parametrize("partitions", [1, 8])
+@pytest.mark.parametrize("discard", [False, True])
+def test_the_dead_letter_is_discarded_on_request(
+    app, echo, worker, discard, partitions, delay
+):
+    app.configure_queue("default", partitions=partitions)
+    echo.enqueue("fail")
+    job = dead_job(echo, worker, delay)
+
+    assert asyncio.run(echo.find("a").afree_name(discard=discard)) is True
+
+    assert echo.find("a") is None
+    assert echo.get_result(job.id).status == "FAILED"
+    assert redrive(app) == (1 if discard else 2)
+
+
+@pytest.mark.parametrize("end", ["succeed", "cancel"])
+def test_a_job_that_is_not_dead_needs_no_discard(echo, worker, sign_in, end):
+    sign_in("-xdlq|discard")
+    job = echo.using(once="a").enqueue()
+    with pytest.raises(ValueError, match="is waiting"):
+        job.free_name(discard=True)
+    if end == "cancel":
+        job.cancel(any_state=True)
+    worker.run_until_empty()
+
+    assert echo.find("a").free_name(discard=True) is True
+
+
+def test_a_discard_leaves_the_name_to_a_newer_job(app, echo, worker):
+    old = dead_job(echo, worker)
+    old.free_name()
+    new = dead_job(echo, worker)
+
+    assert old.free_name(discard=True) is False
+
+    assert echo.find("a").id == new.id
+    assert redrive(app) == 1
+    assert new.state() == "waiting"
+
+
+def test_a_redrive_just_before_the_discard(app, echo, worker, before_discard):
+    job = dead_job(echo, worker)
+    before_discard(lambda: redrive(app))
+
+    with pytest.raises(ValueError, match="is waiting"):
+        job.free_name(discard=True)
+    assert echo.find("a").id == job.id
+
+
+def test_a_job_that_is_redriven_and_dies_again(app, echo, worker, before_discard):
+    job = dead_job(echo, worker)
+    before_discard(lambda: redrive(app) and worker.run_until_empty())
+
+    assert job.free_name(discard=True) is True
+    assert redrive(app) == 0
+
+
+@pytest.mark.parametrize("when", ["after find", "before the discard"])
+def test_a_redrive_that_has_succeeded_keeps_the_name(app, worker, before_discard, when):
+    outages = ["the bank is down"]
+
+    @app.task(max_attempts=1)
+    def pay() -> None:
+        if outages:
+            raise ConnectionError(outages.pop())
+
+    def succeed():
+        redrive(app)
+        worker.run_until_empty()
+
+    job = pay.using(once="a").enqueue()
+    worker.run_until_empty()
+    if when == "after find":
+        job = pay.find("a")
+        succeed()
+    else:
+        before_discard(succeed)
+
+    assert job.free_name(discard=True) is False
+    assert pay.using(once="a").enqueue().is_repeat
+
+
+def test_a_discard_by_someone_else_frees_the_name(client, echo, worker, before_discard):
+    job = dead_job(echo, worker)
+    before_discard(lambda: client.execute_command("XDLQ DISCARD default workers ALL"))
+
+    assert job.free_name(discard=True) is True
+
+
+def test_a_producer_needs_a_further_rule_only_to_discard(app, client, echo, worker):
+    first = dead_job(echo, worker)
+    first.free_name()
+    second = dead_job(echo, worker)
+    printed("task-producer").for_queues("default").create(client)
+    app.url = signed_in(app.url)
+
+    with pytest.raises(NoPermissionError, match=r"discard=True\) needs") as raised:
+        second.free_name(discard=True)
+    assert second.free_name() is True
+
+    rule = str(raised.value).split("ACL rule ")[1]
+    client.execute_command("ACL SETUSER printed", rule)
+    second.free_name(discard=True)
+    assert client.execute_command("XDLQ LEN default workers") == 1
