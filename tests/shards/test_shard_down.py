@@ -432,7 +432,8 @@ def check_task_worker(outage, tmp_path):
 @contextmanager
 def stream_worker(outage):
     """Its only slot has a job of the shard that will fail, until the test ends it."""
-    worker, began, may_end = Worker(outage.url()), threading.Event(), threading.Event()
+    worker = Worker(outage.url(), max_outage=3)  # It does not apply to a shard.
+    began, may_end = threading.Event(), threading.Event()
 
     @worker.on("events", partitions=2)
     def handle(_job):

@@ -76,12 +76,11 @@ def test_a_job_is_acknowledged_after_a_restart(tmp_path, caplog):
 def test_a_worker_stops_without_its_server(number, tmp_path, caplog, monkeypatch):
     """One slot polls, and the other has a job to acknowledge."""
     monkeypatch.setattr(connections, "_TIMEOUT_S", 10 * WAIT_S)
-    monkeypatch.setattr(connections, "_OUTAGE_MAX_S", 10 * WAIT_S)
     monkeypatch.setattr(consumer, "POLL_GRACE_S", 0.1)
     monkeypatch.setattr(consumer, "_SETTLE_GRACE_S", 0.1)
     began, may_end = threading.Event(), threading.Event()
     with ServerProcess.start(tmp_path) as server:
-        worker = Worker(server.url)
+        worker = Worker(server.url, max_outage=None)
         worker.on("jobs", at_once=2)(lambda _: began.set() or may_end.wait(WAIT_S))
         with redis.Redis.from_url(server.url) as client:
             client.xadd("jobs", {"n": 1}, id="1-0")
@@ -94,23 +93,80 @@ def test_a_worker_stops_without_its_server(number, tmp_path, caplog, monkeypatch
     assert "jobs 1-0 is done but may be redelivered" in caplog.text
 
 
-def test_a_long_outage_raises(monkeypatch):
-    monkeypatch.setattr(connections, "_OUTAGE_MAX_S", 0.1)
-    worker = Worker(f"redis://127.0.0.1:{free_port()}")
-    worker.on("jobs")(print)
+def test_a_long_outage_raises_and_is_logged_once(caplog):
+    worker = Worker(f"redis://127.0.0.1:{free_port()}", max_outage=0.1)
+    worker.on("jobs", partitions=4)(print)
 
     with pytest.raises(redis.ConnectionError), running(worker) as ended:
         ended.result(WAIT_S)
 
+    assert [message.split(":")[0] for message in caplog.messages] == [
+        "the server is unavailable, retrying for 0.1 s",
+        "the worker gives up after an outage of 0.1 s",
+    ]
 
-def test_a_wrong_password_raises_without_a_retry(server, caplog):
-    worker = Worker(server.url.replace("//", "//ann:guess@"))
+
+@pytest.fixture
+def tries(monkeypatch):
+    """Has an item for each failed request, which moves the worker's clock by 25 s."""
+    errors, log_outage = [], connections.Client._log_outage
+    time = asyncio.BaseEventLoop.time
+
+    def record(self, error):
+        errors.append(error)
+        log_outage(self, error)
+
+    monkeypatch.setattr(connections.Client, "_log_outage", record)
+    monkeypatch.setattr(
+        asyncio.BaseEventLoop, "time", lambda loop: time(loop) + 25 * len(errors)
+    )
+    return errors
+
+
+@pytest.mark.usefixtures("tries")
+def test_a_worker_gives_up_after_a_minute_by_default(caplog):
+    worker = Worker(f"redis://127.0.0.1:{free_port()}")
+    worker.on("jobs")(print)
+
+    with pytest.raises(redis.RedisError), running(worker) as ended:
+        ended.result(WAIT_S)
+
+    assert "gives up after an outage of 60 s" in caplog.messages[-1]
+
+
+def test_without_a_limit_a_worker_waits_for_its_first_server(tmp_path, tries):
+    port, seen = free_port(), queue.SimpleQueue()
+    worker = Worker(f"redis://127.0.0.1:{port}", max_outage=None)
+    worker.on("jobs")(seen.put)
+
+    with running(worker):
+        until(lambda: len(tries) > 10)
+        with (
+            ServerProcess.start(tmp_path, port=port) as server,
+            redis.Redis.from_url(server.url) as client,
+        ):
+            client.xadd("jobs", {"n": 1})
+            assert seen.get(timeout=WAIT_S) == {"n": "1"}
+            until(lambda: left(client) == (0, 0))
+            worker.stop()
+
+
+@pytest.mark.parametrize("wrong", [0, -1, float("nan"), "60", True])
+def test_a_wrong_max_outage_is_refused(wrong):
+    with pytest.raises(ValueError, match="pass seconds above 0, or None"):
+        Worker(max_outage=wrong)
+
+
+@pytest.mark.parametrize("max_outage", [60, None])
+def test_a_wrong_password_raises_without_a_retry(server, caplog, max_outage):
+    worker = Worker(server.url.replace("//", "//ann:guess@"), max_outage=max_outage)
     worker.on("jobs")(print)
 
     with pytest.raises(redis.ResponseError, match="invalid username-password"):
         worker.run()
 
-    assert caplog.messages == []
+    (message,) = caplog.messages
+    assert message.startswith("the worker gives up after an error: ")
 
 
 def test_a_worker_needs_no_xgroup_if_its_group_exists(server, client):
