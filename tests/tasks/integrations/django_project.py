@@ -16,6 +16,7 @@ from felixresp.tasks import Retry, current_job
 
 IS_BACKPORT = django.VERSION < (6, 0) or "FELIXRESP_DJANGO_BACKPORT" in os.environ
 BACKEND = "felixresp.tasks.django.backend.FelixrespBackend"
+PACKAGE = "django_tasks" if IS_BACKPORT else "django.tasks"
 settings.configure(
     INSTALLED_APPS=["felixresp.tasks.django", *["django_tasks"] * IS_BACKPORT],
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
@@ -29,11 +30,13 @@ settings.configure(
                 "MAX_ATTEMPTS": 3,
                 "QUEUE_SETTINGS": {"mail": {"partitions": 2}},
             },
-        }
+        },
+        "twin": {"BACKEND": BACKEND, "QUEUES": ["default", "mail"]},
+        "immediate": {"BACKEND": f"{PACKAGE}.backends.immediate.ImmediateBackend"},
     },
 )
 django.setup()
-tasks = import_module("django_tasks" if IS_BACKPORT else "django.tasks")
+tasks = import_module(PACKAGE)
 statuses = []
 
 
@@ -107,6 +110,16 @@ async def count_ids():
     calls = [job_id.call, lambda: asyncio.run(job_id.acall())]
     with ThreadPoolExecutor(1) as pool:
         return len(ids), len(ids | {pool.submit(call).result() for call in calls})
+
+
+@tasks.task(backend="immediate", takes_context=True)
+def guest(context):
+    return context.task_result.task.backend
+
+
+@tasks.task(backend="twin", takes_context=True)
+def of_the_twin(context):
+    return context.task_result.task.backend
 
 
 def no_task():

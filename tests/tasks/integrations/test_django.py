@@ -26,6 +26,7 @@ from felixresp.tasks import (
 )
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
+from felixresp.tasks.job.locator import scheduled_jobs
 from felixresp.tasks.sentry import instrument
 from tests.docs.support.rules import Rule, signed_in
 from tests.support.waiting import until
@@ -39,8 +40,10 @@ from .django_project import (
     flaky,
     greet,
     greet_all,
+    guest,
     hang,
     no_task,
+    of_the_twin,
     statuses,
     tasks,
     tick,
@@ -133,6 +136,58 @@ def test_priorities_and_run_after_decide_the_order(worker):
     assert [attempt.id for attempt in attempts] == [high.id, low.id, later.id]
     assert attempts[-1].after_s > 80_000
     assert add.get_result(later.id).task == later.task
+
+
+@pytest.mark.parametrize("delay", [None, timedelta(hours=1)])
+@pytest.mark.parametrize("queue", ["default", "mail"])
+def test_a_job_keeps_the_backend_that_using_gave_it(worker, queue, delay):
+    run_after = delay and datetime.now(UTC) + delay
+    task = guest.using(backend="default", queue_name=queue, run_after=run_after)
+    result = task.enqueue()
+    worker.run_until_empty()
+
+    again = task.get_result(result.id)
+    again.refresh()
+    assert (again.task, again.backend, again.return_value) == (task, *["default"] * 2)
+
+
+@pytest.mark.parametrize("task", [guest, of_the_twin])
+def test_a_job_without_a_record_gets_the_workers_backend(client, worker, task):
+    """The twin has another server."""
+    client.xadd("mail:{0}", {"task": task.module_path, "id": "7"})
+    worker.run_until_empty()
+
+    assert task.using(backend="default").get_result("7").return_value == "default"
+
+
+def test_a_worker_runs_the_jobs_of_another_backend_of_its_server(app, worker):
+    twin = tasks.task_backends["twin"].app
+    url, twin.url = twin.url, app.url
+    try:
+        results = [of_the_twin.enqueue(), guest.using(backend="twin").enqueue()]
+        worker.run_until_empty()
+        for result in results:
+            result.refresh()
+    finally:
+        twin.close()
+        twin.url = url
+
+    assert [result.return_value for result in results] == ["twin", "twin"]
+
+
+def test_a_killed_job_keeps_the_backend_that_using_gave_it(app, client):
+    tomorrow = datetime.now(UTC) + timedelta(days=1)
+    result = guest.using(backend="default", run_after=tomorrow).enqueue()
+    (key,) = client.keys("*:django")
+    client.set(key, client.get(key).replace("READY", "RUNNING"))
+    (ticket,) = scheduled_jobs(app.server, "default")
+    app.server.call("XJOB", "RUN", "default", "workers", ticket["id"])
+    (entry,) = app.server.call("XPOLL", "default", "workers", "w")
+
+    Run(app, Delivery.read("default", "default", entry), Event(), TaskTimeout()).call()
+
+    result.refresh()
+    assert [error.exception_class for error in result.errors] == [TaskTimeout]
 
 
 def test_a_failure_is_retried_and_recorded(worker):
