@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import os
 
-import django
-
 from felixresp.tasks import App
+from felixresp.tasks.django import startup
 
 BACKEND_VARIABLE = "FELIXRESP_DJANGO_BACKEND"
 
 
 def app() -> App:
-    django.setup()
+    startup.set_up()
     from felixresp.tasks.django.framework import tasks  # noqa: PLC0415  # Needs setup.
 
     backend = tasks.task_backends[os.getenv(BACKEND_VARIABLE, "default")]

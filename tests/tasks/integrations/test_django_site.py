@@ -29,8 +29,8 @@ def python(server, client, tmp_path):  # noqa: ARG001
     with closing(sqlite3.connect(tmp_path / "shop.db")) as database:
         database.execute("CREATE TABLE shop_order (id integer PRIMARY KEY)")
 
-    def start(*words):
-        command, variables = [sys.executable, *words], environment() | own
+    def start(*words, **more):
+        command, variables = [sys.executable, *words], environment() | own | more
         process = subprocess.Popen(command, cwd=tmp_path, env=variables)
         stack.enter_context(process)
         stack.callback(process.kill)
@@ -90,6 +90,46 @@ def test_the_backends_worker_finds_schedules_in_the_settings(python, client, fla
     listed = client.execute_command("XCRON LIST default")
     zones = {(one if isinstance(one, dict) else as_dict(one))["tz"] for one in listed}
     assert zones == {"UTC", "Asia/Tokyo"}
+
+
+# What matters of django-configurations: classes need its importer, which needs a class.
+CONFIGURATIONS = """
+class Configuration:
+    def __init_subclass__(cls):
+        from . import importer
+        assert importer.installed, "the importer is not installed"
+"""
+IMPORTER = """
+import importlib, os
+installed = False
+def install():
+    global installed
+    installed = True
+    module = importlib.import_module(os.environ["DJANGO_SETTINGS_MODULE"])
+    vars(module).update(getattr(module, os.environ["DJANGO_CONFIGURATION"]).values)
+"""
+CLASSES = """
+import configurations, settings
+class Dev(configurations.Configuration):
+    values = {name: value for name, value in vars(settings).items() if name.isupper()}
+"""
+
+
+@pytest.mark.parametrize("module", ["classes", "settings"])
+@pytest.mark.parametrize("app", ["jobs:app", "felixresp.tasks.django.worker:app"])
+def test_a_worker_installs_django_configurations_only_for_classes(
+    python, client, tmp_path, app, module
+):
+    (tmp_path / "configurations").mkdir()
+    (tmp_path / "configurations/__init__.py").write_text(CONFIGURATIONS)
+    (tmp_path / "configurations/importer.py").write_text(IMPORTER)
+    (tmp_path / "classes.py").write_text(CLASSES)
+    variables = {"DJANGO_SETTINGS_MODULE": module, "DJANGO_CONFIGURATION": "Dev"}
+
+    python("-m", "felixresp", "worker", app, **variables)
+
+    task = "count" if app == "jobs:app" else "shop.reports.tick"
+    assert run(client, task) in {0, True}
 
 
 @pytest.mark.slow
