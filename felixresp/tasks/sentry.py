@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from felixresp.system.extras import install_hint
 
@@ -31,8 +31,9 @@ def instrument(app: App, *, every_attempt: bool = False) -> None:
     """Report each dead letter to Sentry, also after a timeout or a crash.
 
     An event has the tags ``task``, ``queue``, ``job_id``, ``attempt`` and
-    ``will_retry``. Tags and breadcrumbs that a job sets stay with that job. Call this
-    once in the app's module, beside ``sentry_sdk.init()``.
+    ``will_retry``. Its transaction is the task's name, unless the job sets another.
+    Tags and breadcrumbs that a job sets stay with that job. Call this once in the app's
+    module, beside ``sentry_sdk.init()``.
 
     Args:
         app: The application whose failures to report.
@@ -56,6 +57,7 @@ def instrument(app: App, *, every_attempt: bool = False) -> None:
         with sentry_sdk.isolation_scope() as scope, sentry_sdk.new_scope() as current:
             scope.clear_breadcrumbs()
             _describe(scope, message)
+            _name_after_task(scope, current, message.task)
             _scopes.set((scope, current))
             yield
 
@@ -87,3 +89,42 @@ def _describe(scope: sentry_sdk.Scope, message: Message) -> None:
     scope.set_tag("queue", message.queue)
     scope.set_tag("job_id", message.id)
     scope.set_tag("attempt", current_job().attempt)
+
+
+def _name_after_task(
+    scope: sentry_sdk.Scope, current: sentry_sdk.Scope, task: str
+) -> None:
+    """Make the task's name the default transaction of a job's events.
+
+    The SDK has no public way to clear an inherited name, which may be a query's. An SDK
+    without these attributes only loses the name.
+    """
+    with suppress(AttributeError):
+        scope._transaction, scope._transaction_info = task, {}
+        current._transaction, current._transaction_info = None, {}  # It would win.
+        current.__class__ = _JobScope
+
+
+class _JobScope(sentry_sdk.Scope):
+    """A scope that keeps its name when an integration starts a span.
+
+    From version 3 of the SDK on, each span without a parent renames the scope, even
+    that of a query or a request, and even with tracing off.
+    """
+
+    __slots__ = ()
+
+    def start_span(self, *args: Any, **kwargs: Any) -> Any:
+        return self._start(super().start_span, args, kwargs)
+
+    def start_streamed_span(self, *args: Any, **kwargs: Any) -> Any:
+        """Start a span in version 2 with ``trace_lifecycle="stream"``."""
+        return self._start(super().start_streamed_span, args, kwargs)  # type: ignore[misc]
+
+    def _start(self, start: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+        attributes = args[1] if len(args) > 1 else kwargs.get("attributes")
+        name = self._transaction, dict(self._transaction_info)
+        span = start(*args, **kwargs)
+        if (attributes or {}).get("sentry.origin", "manual") != "manual":
+            self._transaction, self._transaction_info = name
+        return span
