@@ -99,7 +99,7 @@ def _name_after_task(
     The SDK has no public way to clear an inherited name, which may be a query's. An SDK
     without these attributes only loses the name.
     """
-    with suppress(AttributeError):
+    with suppress(AttributeError, TypeError):
         scope._transaction, scope._transaction_info = task, {}
         current._transaction, current._transaction_info = None, {}  # It would win.
         current.__class__ = _JobScope
