@@ -43,10 +43,11 @@ def shapes(log):
     return {re.sub(varying, "*", line) for line in log.splitlines()}
 
 
-def test_the_commands_set_the_level_and_the_port():
-    quiet, serving = map(parse, PAGE.blocks("sh"))
+def test_the_commands_set_the_level_the_format_and_the_port():
+    quiet, as_json, serving = map(parse, PAGE.blocks("sh"))
 
     assert (quiet.log_level, serving.http) == ("warning", ("*", 9400))
+    assert as_json.log_format == "json"
 
 
 @pytest.mark.slow

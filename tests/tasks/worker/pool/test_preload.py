@@ -13,6 +13,7 @@ import pytest
 from felixresp.system import orphans
 from felixresp.tasks.worker import Options, run
 from tests.support.children import children
+from tests.support.postgresql import new_database
 from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
@@ -155,6 +156,32 @@ app.set_up("default")
     worker = preload(code)
 
     assert sample.add.enqueue(1, 2).result(WAIT_S) == 3
+    assert "the import has left" not in worker.log
+
+
+@slow
+def test_each_fork_gets_its_own_pool_from_django(preload, postgres):
+    code = """
+import django.conf, django.db, psycopg.conninfo
+words = psycopg.conninfo.conninfo_to_dict({url!r})
+database = {{"ENGINE": "django.db.backends.postgresql", "NAME": words.pop("dbname")}}
+database["OPTIONS"] = words | {{"pool": {{"min_size": 1}}}}
+django.conf.settings.configure(DATABASES={{"default": database}})
+@app.task(name="query")
+def query() -> None:
+    with django.db.connection.cursor() as cursor:
+        cursor.execute("SELECT pg_backend_pid()")
+        print(*cursor.fetchone(), file=open("backends", "a"), flush=True)
+query()
+"""
+    with new_database(postgres) as url:
+        worker = preload(code.format(url=url), "--max-jobs=1")
+
+        for _ in range(2):
+            call("query")
+
+        until(lambda: len(set(worker.pids("backends"))) == 3)
+        assert worker.stop() == 0
     assert "the import has left" not in worker.log
 
 
