@@ -53,6 +53,8 @@ def set_up_logging(options: Options) -> None:
     if options.log_format == "json":
         handler.setFormatter(_JsonFormatter())
         own.handlers, own.propagate = [handler], False
+        for below in log, own.getChild("worker"):
+            below.handlers, below.propagate = [], True
     else:
         text = "%(asctime)s %(levelname)s [%(process)d] %(message)s"
         handler.setFormatter(_TextFormatter(text))

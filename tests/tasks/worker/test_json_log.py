@@ -17,6 +17,11 @@ import logging
 from tests.tasks.worker.sample import app
 app.on_start(lambda: logging.getLogger("shop").warning("open \\udc80"))
 """
+HANDLERS = """
+logging.basicConfig(filename="shop.log")
+logging.getLogger("felixresp.tasks").addHandler(logging.StreamHandler())
+logging.getLogger("felixresp.tasks").propagate = False
+"""
 
 
 def lines(worker):
@@ -30,7 +35,7 @@ def lines(worker):
 
 @pytest.mark.parametrize("has_handlers", [False, True])
 def test_the_workers_lines_are_json(start, client, tmp_path, has_handlers):
-    handlers = "logging.basicConfig(filename='shop.log')" * has_handlers
+    handlers = HANDLERS * has_handlers
     (tmp_path / "shop.py").write_text(SHOP + handlers)
     worker = start("--log-format=json", "--queues=default", app="shop")
     job = sample.fail.enqueue()
