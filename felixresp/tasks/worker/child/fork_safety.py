@@ -1,13 +1,15 @@
-"""What forks must not inherit from an import: connections, and threads."""
+"""What forks must not inherit from an import: connections, process pools, threads."""
 
 from __future__ import annotations
 
+import gc
 import os
 import socket
 import stat
 import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 
 from felixresp.tasks.worker.options import log
@@ -50,6 +52,19 @@ class Connections:
             if inode not in self._inherited and (peer := _peer_of(descriptor)):
                 peers[descriptor] = peer
         return peers
+
+
+def refuse_process_pools() -> None:
+    """Exit with a message if an executor is open. Even an unused one has its pipes."""
+    for one in gc.get_objects():
+        # Not isinstance, which would evaluate lazy objects such as Django's.
+        is_pool = issubclass(type(one), ProcessPoolExecutor)
+        if is_pool and getattr(one, "_call_queue", None) is not None:
+            sys.exit(
+                "felixresp: the import has created a ProcessPoolExecutor, through which"
+                " the forks of --preload would get each other's results: create it in"
+                " an on_start hook, or start the worker without --preload"
+            )
 
 
 def warn_of_threads() -> None:

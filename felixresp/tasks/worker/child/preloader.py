@@ -17,7 +17,11 @@ from felixresp.tasks.app import App
 from felixresp.tasks.django.plain import close_pools
 from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.child import load_app, run_process
-from felixresp.tasks.worker.child.fork_safety import Connections, warn_of_threads
+from felixresp.tasks.worker.child.fork_safety import (
+    Connections,
+    refuse_process_pools,
+    warn_of_threads,
+)
 from felixresp.tasks.worker.logs import logging_fatal_errors, set_up_logging
 from felixresp.tasks.worker.options import Options
 from felixresp.worker.signals import disregard_signals
@@ -53,6 +57,7 @@ def _preload(options: Options, connections: Connections) -> App:
     close_pools()
     gc.collect()  # It closes the connections that nothing refers to.
     connections.refuse()
+    refuse_process_pools()
     warn_of_threads()
     gc.freeze()  # A collection in a fork would write to most pages, and so copy them.
     return app

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from functools import cached_property
 
-from felixresp.system.memory import proportional_bytes, usable_bytes
+from felixresp.system.memory import Sizes, sizes_of, usable_bytes
 from felixresp.tasks.worker.pool.preload import Preloader
 from felixresp.tasks.worker.pool.process import Process
 
@@ -17,7 +17,7 @@ _PAUSE_FACTOR = 20  # Measuring gigabytes is slow, and stalls the supervisor.
 class MemoryBudget:
     def __init__(self, preloader: Preloader | None) -> None:
         self._preloader = preloader
-        self._sizes: dict[int, tuple[int, int]] = {}  # PSS and private, by process ID.
+        self._sizes: dict[int, Sizes] = {}  # By process ID.
         self._measure_at = 0.0
 
     def allows(self, processes: list[Process], new: int) -> bool:
@@ -38,13 +38,13 @@ class MemoryBudget:
     def _shared_total(self, pids: list[int], new: int) -> int:
         """Count shared pages once. A new fork adds only private memory."""
         if (began := time.monotonic()) >= self._measure_at:
-            self._sizes = {pid: proportional_bytes(pid) for pid in pids}
+            self._sizes = {pid: sizes_of(pid) for pid in pids}
             now = time.monotonic()
             self._measure_at = now + max(_MEASURE_S, _PAUSE_FACTOR * (now - began))
         known = [self._sizes[pid] for pid in pids if pid in self._sizes]
         new += len(pids) - len(known)
-        largest = max((private for _, private in known), default=0)
-        return sum(pss for pss, _ in known) + new * largest
+        largest = max((sizes.private for sizes in known), default=0)
+        return sum(sizes.pss for sizes in known) + new * largest
 
     @cached_property
     def _limit(self) -> float:

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import os
+import signal
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
-from felixresp.system.memory import (
-    bytes_by_process_group,
-    container_ratio,
-    usable_bytes,
-)
+from felixresp.system.memory import container_ratio, sizes_of, usable_bytes
 from felixresp.tasks.worker.options import log
 from felixresp.tasks.worker.pool.process import Process
+from felixresp.tasks.worker.pool.spawning import signal_group
 
 _FULL = 0.95  # Of the limit.
-_GROWTH_MAX = 2 << 30  # Bytes a second. The next check comes before that fills it.
-_PAUSE_MIN_S = 0.005
+_GROWTH_MAX = 8 << 30  # Bytes a second. The next check comes before that fills it.
+_PAUSE_MIN_S = 0.002
+_IDLE_PAUSE_MIN_S = 0.02
 _PAUSE_MAX_S = 0.5
 
 
@@ -26,9 +29,60 @@ async def guard_memory(candidates: Callable[[], list[Process]]) -> None:
         log.warning("--oom-guard finds no memory limit: give the container one")
     while True:
         ratio = container_ratio()
-        if ratio >= _FULL and (processes := candidates()):
-            sizes = bytes_by_process_group()
-            largest = max(processes, key=lambda process: sizes[process.pid or 0])
-            await largest.kill_for_memory()
+        processes = candidates()
+        if ratio >= _FULL and processes:
+            await _kill_largest({one.pid: one for one in processes if one.pid})
         left_s = (_FULL - ratio) * limit / _GROWTH_MAX
-        await asyncio.sleep(min(max(left_s, _PAUSE_MIN_S), _PAUSE_MAX_S))
+        least_s = _PAUSE_MIN_S if processes else _IDLE_PAUSE_MIN_S
+        await asyncio.sleep(min(max(left_s, least_s), _PAUSE_MAX_S))
+
+
+async def _kill_largest(processes: dict[int, Process]) -> None:
+    with _stopped(list(processes)):
+        trees = process_trees(list(processes))
+        largest = max(trees, key=lambda pid: sum(map(_size_of, trees[pid])))
+        if container_ratio() < _FULL:  # A job has ended, or the kernel was quicker.
+            return
+        for pid in trees[largest] - {largest}:
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, signal.SIGKILL)
+        await processes[largest].kill_for_memory()
+
+
+@contextmanager
+def _stopped(groups: list[int]) -> Iterator[None]:
+    """Keep processes from growing: to measure them and free one's memory takes time."""
+    for group in groups:
+        signal_group(group, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for group in groups:
+            signal_group(group, signal.SIGCONT)
+
+
+def process_trees(roots: list[int]) -> dict[int, set[int]]:
+    """Return each root with its descendants, and with the orphans of its group."""
+    below = defaultdict(list)
+    for file in Path("/proc").glob("[0-9]*/stat"):
+        with suppress(OSError, ValueError):  # The process may have ended.
+            _state, parent, group, *_ = file.read_bytes().rpartition(b")")[2].split()
+            for above in int(parent), int(group):
+                below[above].append(int(file.parent.name))
+    trees = {root: {root} for root in roots}
+    for root, tree in trees.items():
+        unvisited = [root]
+        while unvisited:
+            found = set(below[unvisited.pop()]) - tree
+            tree.update(found)
+            unvisited += found
+    return trees
+
+
+def _size_of(pid: int) -> int:
+    with suppress(OSError):
+        return sizes_of(pid).anonymous_pss
+    with suppress(OSError):  # The kernel is old, or the process has changed its user.
+        _, pages, *_ = Path(f"/proc/{pid}/statm").read_text().split()
+        return int(pages) * os.sysconf("SC_PAGE_SIZE")
+    return 0

@@ -17,6 +17,7 @@ from felixresp.tasks.worker.pool.spawning import describe_exit, kill_group, spaw
 
 _MODULE = "felixresp.tasks.worker.child.preloader"
 _EXIT_S = 2.0
+_FORK_S = 30.0
 _PID_BYTES = 32
 _UNKNOWN_STATUS = 255  # As asyncio reports it.
 
@@ -83,7 +84,7 @@ class Preloader:
             await self._end()
 
     async def _fork_in_time(self, descriptors: Sequence[int]) -> Fork:
-        limit_s = self._options.start_timeout
+        limit_s = _FORK_S if self._has_loaded else self._options.start_timeout
         try:
             async with asyncio.timeout(limit_s):
                 if not self._has_loaded:
@@ -91,7 +92,7 @@ class Preloader:
                 return await self._request(descriptors)
         except TimeoutError:
             await self._end()
-            how = f"has not answered for {limit_s:g} s (--start-timeout)"
+            how = f"has not answered for {limit_s:g} s"
         except OSError as error:
             how = await self._end() or f"cannot be started: {error}"
         msg = f"the preloading process {how}"

@@ -1,4 +1,4 @@
-"""Start a process of the worker as a new Python, and say how a process has ended."""
+"""Start, signal and describe the worker's processes, each a group of its own."""
 
 from __future__ import annotations
 
@@ -23,8 +23,12 @@ async def spawn(module: str, descriptors: Sequence[int]) -> asyncio.subprocess.P
 
 
 def kill_group(group_id: int) -> None:
+    signal_group(group_id, signal.SIGKILL)
+
+
+def signal_group(group_id: int, number: int) -> None:
     with suppress(ProcessLookupError, PermissionError):
-        os.killpg(group_id, signal.SIGKILL)
+        os.killpg(group_id, number)
 
 
 def describe_exit(status: int) -> str:

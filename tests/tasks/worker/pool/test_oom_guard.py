@@ -6,29 +6,30 @@ import pytest
 
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import also_preloaded, dead_letters
+from tests.tasks.worker.conftest import also_preloaded, dead_letters, has_ended
 
 pytestmark = pytest.mark.slow
 CONTAINER = """
 import os
 from felixresp.tasks.worker.pool import oom_guard
-from tests.support.children import children
 
 def ratio():
-    sizes = oom_guard.bytes_by_process_group()
-    used = sum(sizes[child] for child in children(os.getpid()))
-    return 0.01 + used / oom_guard.usable_bytes()
+    (tree,) = oom_guard.process_trees([os.getpid()]).values()
+    return sum(map(oom_guard._size_of, tree)) / oom_guard.usable_bytes()
 
 oom_guard.container_ratio, oom_guard.usable_bytes = ratio, lambda: 400 << 20
 """
 SHOP = """
 import subprocess, sys, time
-from tests.tasks.worker.sample import _began, app
+from tests.tasks.worker.sample import app
 GROW = "import time; rows = b'x' * (400 << 20); time.sleep(1000)"
 app.task(name="grow", max_attempts=1)(lambda: exec(GROW))
-app.task(name="convert", max_attempts=1)(
-    lambda: subprocess.call([sys.executable, "-c", GROW])
-)
+
+@app.task(name="convert", max_attempts=1)
+def convert() -> None:
+    program = subprocess.Popen([sys.executable, "-c", GROW], start_new_session=True)
+    print(program.pid, file=open("programs", "a"), flush=True)
+    program.wait()
 """
 
 
@@ -51,6 +52,8 @@ def test_only_the_job_that_fills_the_memory_fails(start, client, tmp_path, task)
     assert healthy.result(WAIT_S) == 1
     assert "finds no memory limit" not in worker.log
     assert worker.stop() == 0
+    if task == "convert":
+        assert all(map(has_ended, worker.pids("programs")))
 
 
 def test_without_the_flag_a_job_may_fill_the_memory(start):

@@ -100,6 +100,18 @@ def test_a_preloading_process_that_hangs_does_not_hold_up_a_stop(preload):
 
 
 @slow
+def test_a_preloading_process_that_hangs_is_replaced(preload):
+    before = "import felixresp.tasks.worker.pool.preload as p; p._FORK_S = 1"
+    worker = preload("", "--max-jobs=1", before=before)
+    until(lambda: "has started" in worker.log)
+    os.kill(worker.pids("imported")[0], signal.SIGSTOP)
+
+    assert [sample.add.enqueue(1, n).result(WAIT_S) for n in (1, 2)] == [2, 3]
+
+    assert "has not answered for 1 s: importing the application again" in worker.log
+
+
+@slow
 def test_a_stop_interrupts_the_import(preload):
     worker = preload("time.sleep(1000)")
     (preloader,) = worker.pids("imported")
@@ -127,6 +139,14 @@ def test_a_connection_that_the_import_leaves_is_refused(preload, tmp_path, famil
 
 
 @slow
+def test_a_process_pool_that_the_import_creates_is_refused(preload):
+    worker = preload("import concurrent.futures as f; pool = f.ProcessPoolExecutor()")
+
+    assert worker.process.wait(WAIT_S) == 1
+    assert "has created a ProcessPoolExecutor" in worker.log
+
+
+@slow
 def test_a_thread_that_the_import_leaves_is_named(preload):
     thread = "threading.Thread(target=time.sleep, args=[1000], name='mailer').start()"
     worker = preload(thread)
@@ -139,7 +159,9 @@ def test_a_thread_that_the_import_leaves_is_named(preload):
 @slow
 def test_what_forks_can_share_is_not_mentioned(preload, server):
     code = f"""
-import asyncio, ctypes, logging.handlers
+import asyncio, concurrent.futures, ctypes, logging.handlers
+with concurrent.futures.ProcessPoolExecutor(1) as closed_pool:
+    pass
 socket.setdefaulttimeout(60)
 syslog = logging.handlers.SysLogHandler(("{HOST}", {server.port}))
 syslog.socket.connect(("{HOST}", {server.port}))
