@@ -13,6 +13,7 @@ from felixresp.tasks.execution import Delivery, Settlement
 from felixresp.tasks.worker.options import log
 
 _OTHERS_WEIGHT = 7  # So the other jobs get an eighth of the running time.
+_FIRST_STEP_S = 0.05
 _DELAY_MAX_S = 300.0
 _LOG_FROM_S = 1.0
 _LOG_S = 60.0
@@ -35,7 +36,9 @@ class MinimumDelays:
         """Count a run, and lengthen its delay if it was told to wait too briefly."""
         is_repeat = settlement.suspends and self._has_waited(job)
         change_s = held_s if is_repeat else -_OTHERS_WEIGHT * held_s
-        least_s = self.by_stream.pop(job.stream, 0) + change_s / self._slots
+        before_s = self.by_stream.pop(job.stream, 0)
+        # It at most doubles, or one long job that is alone would leave its slot idle.
+        least_s = before_s + min(change_s / self._slots, max(before_s, _FIRST_STEP_S))
         if least_s <= 0:
             return
         least_s = self.by_stream[job.stream] = min(least_s, _DELAY_MAX_S)

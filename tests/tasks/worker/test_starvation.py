@@ -37,21 +37,22 @@ def delay_after():
 
 
 def test_the_delay_grows_while_jobs_only_wait_again(delay_after, caplog):
-    assert [delay_after(1, 8) for _ in range(5)] == [1, 1, 2, 3, 4]
+    delays = [delay_after(1, 8, asked_s=0) for _ in range(9)]
+
+    assert delays == pytest.approx([0, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 2.6, 3.6])
     assert delay_after(1, 8, asked_s=3600) == 3600
-    assert delay_after(1, 8, asked_s=0) == 6
     assert delay_after(1, 8, stream="mail") == 1
-    assert delay_after(1, 8000) == 300
+    assert max(delay_after(1, 8000) for _ in range(10)) == 300
     assert caplog.text.count("nearly all slots of calls") == 1
 
 
 @pytest.mark.parametrize("mode", ["ACK", "FAIL", "SILENT"])
 def test_it_shrinks_with_any_other_run(delay_after, mode):
-    assert [delay_after(1, 80) for _ in range(2)] == [1, 10]
+    assert max(delay_after(1, 8000) for _ in range(20)) == 300
 
-    assert delay_after(2, 8, mode=mode) == (3 if mode == "SILENT" else 1)
+    assert delay_after(2, 8, mode=mode) == (293 if mode == "SILENT" else 1)
 
-    assert delay_after(1, 8) == 4
+    assert delay_after(1, 8) == 294
 
 
 def test_a_backlog_that_gets_an_eighth_lengthens_no_delay(delay_after):
@@ -75,8 +76,8 @@ def test_a_job_that_leaves_its_slot_free_waits_as_long_as_it_asks(
     start, client, tmp_path
 ):
     (tmp_path / "shop.py").write_text(SHOP)
-    client.xadd("default", {"task": "ask", "args": "[0.1, 0.25]"})
-    spy = "import felixresp.tasks.worker.starvation as w; w._LOG_FROM_S = 0.5"
+    client.xadd("default", {"task": "ask", "args": "[0.2, 0.25]"})
+    spy = "import felixresp.tasks.worker.starvation as w; w._LOG_FROM_S = 0.6"
     worker = start("--concurrency=1", "--queues=default", app="shop", before=spy)
 
     until(lambda: len(worker.pids("asked")) > 10)
