@@ -6,10 +6,11 @@ import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
-from felixresp.system.support import IS_POSIX
+from felixresp.system.support import IS_LINUX, IS_POSIX
 
 if IS_POSIX:
     import resource
@@ -72,6 +73,15 @@ def is_running(pid: int) -> bool:
     except (ProcessLookupError, OverflowError):
         return False
     return True
+
+
+def list_processes() -> Iterator[tuple[int, int, int]]:
+    """The ID, the parent and the group of each process. Only Linux tells."""
+    for folder in Path("/proc").glob("[0-9]*") if IS_LINUX else ():
+        with suppress(OSError, ValueError):  # It has ended.
+            fields = (folder / "stat").read_bytes().rpartition(b")")[2].split()
+            _state, parent, group, *_ = fields
+            yield int(folder.name), int(parent), int(group)
 
 
 def thread_usage() -> resource.struct_rusage:

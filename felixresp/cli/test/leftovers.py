@@ -5,18 +5,14 @@ On Linux they become our children when their parents end. Elsewhere none is foun
 
 from __future__ import annotations
 
-import ctypes
 import os
 import signal
-from contextlib import suppress
-from pathlib import Path
 
 from felixresp.clock import seconds
-from felixresp.system.libc import libc
-from felixresp.system.orphans import reap_orphans
+from felixresp.system.orphans import adopt_orphans, reap_orphans
+from felixresp.system.processes import list_processes
 from felixresp.system.support import IS_LINUX
 
-_PR_SET_CHILD_SUBREAPER = 36
 _GRACE_S = 5  # Between SIGTERM and SIGKILL.
 _POLL_S = 0.1
 
@@ -26,8 +22,7 @@ class Leftovers:
 
     def __init__(self) -> None:
         self._spared = _children()
-        if IS_LINUX:
-            libc().prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
+        adopt_orphans()
 
     def reap(self, command_pid: int) -> None:
         """Reap the orphans that have ended, or a test would see them as running."""
@@ -53,10 +48,4 @@ class Leftovers:
 
 
 def _children() -> set[int]:
-    found = set()
-    for process in Path("/proc").glob("[0-9]*") if IS_LINUX else ():
-        with suppress(OSError):  # It has ended.
-            fields = (process / "stat").read_bytes().rpartition(b")")[2].split()
-            if int(fields[1]) == os.getpid():
-                found.add(int(process.name))
-    return found
+    return {pid for pid, parent, _ in list_processes() if parent == os.getpid()}

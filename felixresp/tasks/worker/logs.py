@@ -7,8 +7,8 @@ import logging
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import UTC, datetime
 
+from felixresp.clock import stamp
 from felixresp.tasks.worker.options import Options, log
 from felixresp.worker.failures import keep_logging
 
@@ -32,16 +32,9 @@ class _JsonFormatter(logging.Formatter):
     """Writes the keys of the server's log. A traceback is part of the message."""
 
     def format(self, record: logging.LogRecord) -> str:
-        at = datetime.fromtimestamp(record.created, UTC).replace(tzinfo=None)
-        line = {
-            "time": f"{at.isoformat(timespec='milliseconds')}Z",
-            "level": record.levelname.lower(),
-            "message": super()
-            .format(record)
-            .encode(errors="backslashreplace")
-            .decode(),
-        }
-        return json.dumps(line)
+        message = super().format(record).encode(errors="backslashreplace").decode()
+        level = record.levelname.lower()
+        return json.dumps({"time": stamp(), "level": level, "message": message})
 
 
 def set_up_logging(options: Options) -> None:

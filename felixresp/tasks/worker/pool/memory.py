@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from functools import cached_property
 
 from felixresp.system.memory import Sizes, sizes_of, usable_bytes
@@ -24,16 +25,13 @@ class MemoryBudget:
         """Tell whether so many new processes fit, each as large as the largest."""
         sizes = [process.resident_bytes for process in processes]
         largest = max(sizes, default=0)
-        if not self._preloader:
-            return sum(sizes) + new * largest <= self._limit
-        # Fast path: it fits even if no page is shared with the preloading process.
-        if sum(sizes) + (new + 1) * largest <= self._limit:
-            return True
-        pids = [self._preloader.pid, *(process.pid for process in processes)]
-        try:
-            return self._shared_total(list(filter(None, pids)), new) <= self._limit
-        except OSError:  # The kernel does not tell, or a process has just ended.
-            return sum(sizes) + new * largest <= self._limit
+        needed = sum(sizes) + new * largest
+        # Measuring is slow, and needless if the preloading process would fit unshared.
+        if self._preloader and needed + largest > self._limit:
+            pids = [self._preloader.pid, *(process.pid for process in processes)]
+            with suppress(OSError):  # The kernel is old, or a process has just ended.
+                needed = self._shared_total(list(filter(None, pids)), new)
+        return needed <= self._limit
 
     def _shared_total(self, pids: list[int], new: int) -> int:
         """Count shared pages once. A new fork adds only private memory."""

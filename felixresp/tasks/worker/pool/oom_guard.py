@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from felixresp.system.memory import container_ratio, sizes_of, usable_bytes
+from felixresp.system.processes import list_processes
 from felixresp.tasks.worker.options import log
 from felixresp.tasks.worker.pool.process import Process
 from felixresp.tasks.worker.pool.spawning import signal_group
@@ -64,11 +65,9 @@ def _stopped(groups: list[int]) -> Iterator[None]:
 def process_trees(roots: list[int]) -> dict[int, set[int]]:
     """Return each root with its descendants, and with the orphans of its group."""
     below = defaultdict(list)
-    for file in Path("/proc").glob("[0-9]*/stat"):
-        with suppress(OSError, ValueError):  # The process may have ended.
-            _state, parent, group, *_ = file.read_bytes().rpartition(b")")[2].split()
-            for above in int(parent), int(group):
-                below[above].append(int(file.parent.name))
+    for pid, parent, group in list_processes():
+        below[parent].append(pid)
+        below[group].append(pid)
     trees = {root: {root} for root in roots}
     for root, tree in trees.items():
         unvisited = [root]
