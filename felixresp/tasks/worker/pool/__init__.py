@@ -364,10 +364,10 @@ class Pool:
             log.warning(text, "ulimit -n" if has_memory else "memory", len(usable))
         return False
 
-    def _oom_candidates(self) -> list[Process]:
+    def _oom_candidates(self) -> dict[int, Process]:
         """Return what ``--oom-guard`` may kill: nothing while no job runs."""
         processes = self._shared + self._isolated if self.running else []
-        return [process for process in processes if process.pid]
+        return {pid: process for process in processes if (pid := process.pid)}
 
     def _start(self, kind: list[Process]) -> None:
         process = Process(

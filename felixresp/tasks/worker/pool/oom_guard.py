@@ -23,8 +23,8 @@ _IDLE_PAUSE_MIN_S = 0.02
 _PAUSE_MAX_S = 0.5
 
 
-async def guard_memory(candidates: Callable[[], list[Process]]) -> None:
-    """Watch the cgroup until cancelled. ``candidates`` are those that it may kill."""
+async def guard_memory(candidates: Callable[[], dict[int, Process]]) -> None:
+    """Watch the cgroup until cancelled. It may kill the ``candidates``, by ID."""
     limit = usable_bytes()
     if not container_ratio():
         log.warning("--oom-guard finds no memory limit: give the container one")
@@ -32,7 +32,7 @@ async def guard_memory(candidates: Callable[[], list[Process]]) -> None:
         ratio = container_ratio()
         processes = candidates()
         if ratio >= _FULL and processes:
-            await _kill_largest({one.pid: one for one in processes if one.pid})
+            await _kill_largest(processes)
         left_s = (_FULL - ratio) * limit / _GROWTH_MAX
         least_s = _PAUSE_MIN_S if processes else _IDLE_PAUSE_MIN_S
         await asyncio.sleep(min(max(left_s, least_s), _PAUSE_MAX_S))
