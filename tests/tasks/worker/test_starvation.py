@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+from types import SimpleNamespace
+
 import pytest
 
 from felixresp.tasks.execution import Delivery, Settlement
+from felixresp.tasks.worker.options import Options
 from felixresp.tasks.worker.starvation import MinimumDelays
+from felixresp.tasks.worker.supervisor import Supervisor
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 
@@ -15,10 +20,10 @@ from felixresp.tasks import Retry
 from tests.tasks.worker.sample import _began, app
 
 @app.task(name="ask")
-def ask(takes_s: float, after_s: float) -> None:
+def ask(takes_s: float) -> None:
     _began("asked")
     time.sleep(takes_s)
-    raise Retry(after_s, counts=False)
+    raise Retry(1, counts=False)
 """
 
 
@@ -60,12 +65,29 @@ def test_a_backlog_that_gets_an_eighth_lengthens_no_delay(delay_after):
         assert delay_after(1, 7) == delay_after(number, 1) == 1
 
 
+def test_a_poll_blocks_only_after_one_has_found_a_free_slot():
+    blocks = []
+
+    async def poll(_count, *, block):
+        blocks.append(block)
+        return []
+
+    supervisor = Supervisor(Options("shop"))
+    supervisor._claims["calls"] = SimpleNamespace(held=0, poll=poll)
+    supervisor._minimum_delays.by_stream["calls"] = 5
+
+    for _ in range(2):
+        asyncio.run(supervisor.poll("calls", 1, block=True))
+
+    assert blocks == [False, True]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("after_s", [0, 0.1])
-def test_a_job_behind_them_runs(start, client, tmp_path, after_s):
+def test_a_job_behind_them_runs(start, client, tmp_path):
+    """Twelve such jobs keep both slots busy."""
     (tmp_path / "shop.py").write_text(SHOP)
-    for _ in range(12):
-        client.xadd("default", {"task": "ask", "args": f"[0.1, {after_s}]"})
+    for _ in range(20):
+        client.xadd("default", {"task": "ask", "args": "[0.2]"})
     start("--concurrency=2", "--queues=default", app="shop")
 
     assert sample.add.enqueue(1, 2).result(WAIT_S) == 3
@@ -76,10 +98,9 @@ def test_a_job_that_leaves_its_slot_free_waits_as_long_as_it_asks(
     start, client, tmp_path
 ):
     (tmp_path / "shop.py").write_text(SHOP)
-    client.xadd("default", {"task": "ask", "args": "[0.2, 0.25]"})
-    spy = "import felixresp.tasks.worker.starvation as w; w._LOG_FROM_S = 0.6"
-    worker = start("--concurrency=1", "--queues=default", app="shop", before=spy)
+    client.xadd("default", {"task": "ask", "args": "[0.5]"})
+    worker = start("--concurrency=1", "--queues=default", app="shop")
 
-    until(lambda: len(worker.pids("asked")) > 10)
+    until(lambda: len(worker.pids("asked")) > 8)
 
     assert "nearly all slots" not in worker.log

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import subprocess
+from pathlib import Path
+from types import SimpleNamespace
+
 import pytest
 
+from felixresp.tasks.worker.pool import oom_guard
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 from tests.tasks.worker.conftest import also_preloaded, dead_letters, has_ended
@@ -54,6 +60,27 @@ def test_only_the_job_that_fills_the_memory_fails(start, client, tmp_path, task)
     assert worker.stop() == 0
     if task == "convert":
         assert all(map(has_ended, worker.pids("programs")))
+
+
+def test_no_process_grows_until_the_largest_has_ended(monkeypatch):
+    monkeypatch.setattr(oom_guard, "container_ratio", lambda: 1)
+    seen = []
+
+    def is_stopped():
+        return ") T " in Path(f"/proc/{program.pid}/stat").read_text()
+
+    async def kill():
+        seen.append(until(is_stopped))
+
+    with subprocess.Popen(["sleep", "1000"], start_new_session=True) as program:
+        try:
+            process = SimpleNamespace(kill_for_memory=kill)
+            asyncio.run(oom_guard._kill_largest({program.pid: process}))
+
+            assert seen == [True]
+            until(lambda: not is_stopped())
+        finally:
+            program.kill()
 
 
 def test_without_the_flag_a_job_may_fill_the_memory(start):
