@@ -18,6 +18,7 @@ from tests.docs.support.pages import Page
 from tests.support.needs import needs
 from tests.support.server_process import free_port
 from tests.support.waiting import WAIT_S, until
+from tests.tasks.sentry import recording_client
 
 PAGE = Page("guides/monitoring-workers.md")
 FIRST = "Monitoring workers"
@@ -111,12 +112,12 @@ def test_the_queries_give_the_failure_rate_and_the_share_of_slots(tmp_path):
 
 def test_sentry_gets_one_event_for_a_dead_letter(shop, monkeypatch):
     events = []
-    sentry = sentry_sdk.Client(
-        before_send=lambda event, _: events.append(event), default_integrations=False
-    )
     job = shop.send.enqueue("ann")
 
-    with sentry_sdk.isolation_scope() as scope:
+    with (
+        recording_client(events.append) as sentry,
+        sentry_sdk.isolation_scope() as scope,
+    ):
         # The real init() would patch libraries for all later tests.
         monkeypatch.setattr(sentry_sdk, "init", lambda: scope.set_client(sentry))
         PAGE.run("Sentry", vars(shop), shop.app.url)

@@ -17,6 +17,7 @@ from felixresp.tasks.errors import WorkerLost
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.sentry import instrument
 from tests.tasks.runs import settle
+from tests.tasks.sentry import recording_client
 
 tenant = ContextVar("tenant", default="")
 
@@ -90,10 +91,7 @@ def test_a_hook_that_would_do_nothing_is_refused(app):
 @pytest.fixture
 def events():
     sent = []
-    client = sentry_sdk.Client(
-        before_send=lambda event, _: sent.append(event), default_integrations=False
-    )
-    with sentry_sdk.isolation_scope() as scope:
+    with recording_client(sent.append) as client, sentry_sdk.isolation_scope() as scope:
         scope.set_client(client)
         yield sent
 

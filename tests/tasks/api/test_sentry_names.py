@@ -7,22 +7,21 @@ import sentry_sdk
 from sentry_sdk.tracing_utils import record_sql_queries
 
 from felixresp.tasks.sentry import instrument
+from tests.tasks.sentry import recording_client
 
 
 @pytest.fixture(params=[None, 0.0, 1.0], ids=["no tracing", "unsampled", "sampled"])
 def names(app, request):
     """The transactions of the events."""
     sent = []
-    client = sentry_sdk.Client(
-        before_send=lambda event, _: sent.append(event.get("transaction")),
-        default_integrations=False,
+    client = recording_client(
+        lambda event: sent.append(event.get("transaction")),
         traces_sample_rate=request.param,
     )
     instrument(app)
-    with sentry_sdk.isolation_scope() as scope, sentry_sdk.new_scope():
+    with client, sentry_sdk.isolation_scope() as scope, sentry_sdk.new_scope():
         scope.set_client(client)
         yield sent
-    client.close()
 
 
 def query():

@@ -31,6 +31,7 @@ from felixresp.tasks.sentry import instrument
 from tests.docs.support.rules import Rule, signed_in
 from tests.support.waiting import until
 from tests.tasks.runs import settle
+from tests.tasks.sentry import recording_client
 
 from .django_project import (
     add,
@@ -331,25 +332,16 @@ def test_a_job_that_finishes_during_a_refresh_is_read_whole(app, worker, monkeyp
     assert result.finished_at
 
 
-class NoTransport(sentry_sdk.Transport):
-    def capture_envelope(self, envelope):
-        pass
-
-
 def test_sentry_gets_one_event_and_not_djangos_line(app, worker, monkeypatch):
     for name in "run_hooks", "failure_hooks":
         monkeypatch.setattr(app, name, getattr(app, name).copy())
     instrument(app)
     events = []
-    client = sentry_sdk.Client(
-        before_send=lambda event, _: events.append(event),
-        transport=NoTransport(),  # Without one, closing the client does nothing.
-        default_integrations=False,
-        integrations=[LoggingIntegration(event_level=logging.ERROR)],
+    client = recording_client(
+        events.append, integrations=[LoggingIntegration(event_level=logging.ERROR)]
     )
     flaky.enqueue(3)
 
-    # An open client's thread draws random numbers, which fails Hypothesis's tests.
     with client, sentry_sdk.isolation_scope() as scope:
         scope.set_client(client)
         worker.run_until_empty()
