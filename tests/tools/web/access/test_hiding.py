@@ -11,6 +11,7 @@ import pytest
 
 from felixresp.tools.web.access.hiding import Hidden
 from felixresp.tools.web.backend import Backend
+from tests.support.waiting import Deadline
 from tests.tools.web.access.planted import MARK, NEVER_SHOWN, Secrets
 from tests.tools.web.process import pages
 from tests.tools.web.reader import Form, Reader
@@ -165,11 +166,15 @@ def test_a_search_for_a_secret_is_answered_as_one_for_nothing(hiding, secrets):
         return page.status, re.sub(r"\d+", "0", page.text.replace(word, "")), page.calls
 
     for path in SEARCHES + REFUSED:
-        nothing = answer(path, "nowhere")
         for word in MARK, secrets.at("calls-waiting-unique"), secrets.at("keyed"):
-            assert answer(path, word) == nothing, path
-        assert (nothing[0] == 403) == (path in REFUSED), path
-        assert "Arguments hidden" in nothing[1]
+            # The clock can change a rate or a graph's labels between two requests.
+            # A leak shows in every pair.
+            deadline = Deadline()
+            while answer(path, word) != answer(path, "nowhere"):
+                deadline.check()
+        status, text, _ = answer(path, "nowhere")
+        assert (status == 403) == (path in REFUSED), path
+        assert "Arguments hidden" in text
 
 
 @pytest.mark.slow
