@@ -14,14 +14,33 @@ from tests.tasks.worker import sample
 from tests.tasks.worker.conftest import SAMPLE
 
 SHORT = "import felixresp.tasks.worker.burst as b; b.EMPTY_S = 0.1"
+SHOP = """
+from pathlib import Path
+from felixresp.tasks import Retry
+from tests.tasks.worker.sample import _began, app
+
+@app.task(name="ask")
+def ask() -> None:
+    has_waited = Path("asked").exists()
+    _began("asked")
+    if not has_waited:
+        raise Retry(1, counts=False)
+"""
+LENGTHENS = """
+from felixresp.tasks.worker import burst, starvation
+burst.EMPTY_S = 2
+starvation.MinimumDelays.note_run = lambda _, job, one, held: setattr(one, "delay_s", 7)
+"""
 
 
-def ends_at(monkeypatch, poll, outbox=lambda _: None):
+def ends_at(monkeypatch, poll, outbox=lambda _: None, delay=None):
     """Return the second at which a burst of the streams a and b ends, within 30."""
     one = burst.Burst()
     for now in range(30):
         clock = SimpleNamespace(monotonic=lambda: now)  # noqa: B023
         monkeypatch.setattr(burst, "time", clock)
+        if delay and now == 0:
+            one.note_delay(*delay)
         for stream in "ab":
             if answer := poll(stream, now):
                 is_empty, errors = answer
@@ -59,6 +78,29 @@ def test_each_stream_must_be_empty_for_five_seconds(monkeypatch, poll, end):
 )
 def test_the_outbox_must_be_empty_too(monkeypatch, outbox, end):
     assert ends_at(monkeypatch, lambda *_: (True, 0), outbox) == end
+
+
+@pytest.mark.parametrize(
+    ("asked_s", "given_s", "end"), [(1, 1, 8), (1, 12, 18), (10, 20, 8)]
+)
+def test_a_short_delay_that_the_worker_lengthens_is_waited_for(
+    monkeypatch, asked_s, given_s, end
+):
+    def poll(_stream, now):
+        return now != 2, 0  # Another job does not cut the wait short.
+
+    assert ends_at(monkeypatch, poll, delay=(asked_s, given_s)) == end
+
+
+@pytest.mark.slow
+def test_a_burst_finishes_a_job_whose_delay_it_has_lengthened(start, client, tmp_path):
+    (tmp_path / "shop.py").write_text(SHOP)
+    client.xadd("default", {"task": "ask"})
+
+    worker = start("--burst", "--queues=default", app="shop", before=LENGTHENS)
+
+    assert worker.process.wait(WAIT_S) == 0
+    assert len(worker.pids("asked")) == 2
 
 
 @pytest.mark.slow
