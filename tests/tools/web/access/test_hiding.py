@@ -165,16 +165,22 @@ def test_a_search_for_a_secret_is_answered_as_one_for_nothing(hiding, secrets):
         page = hiding.get(path.format(word))
         return page.status, re.sub(r"\d+", "0", page.text.replace(word, "")), page.calls
 
+    def answer_and_control(path, word):
+        """The clock changes rates and a graph's labels, and not only their digits.
+        So a pair counts only if the control is the same before and after it."""
+        deadline = Deadline()
+        while True:
+            before, found = answer(path, "nowhere"), answer(path, word)
+            if answer(path, "nowhere") == before:
+                return found, before
+            deadline.check()
+
     for path in SEARCHES + REFUSED:
         for word in MARK, secrets.at("calls-waiting-unique"), secrets.at("keyed"):
-            # The clock can change a rate or a graph's labels between two requests.
-            # A leak shows in every pair.
-            deadline = Deadline()
-            while answer(path, word) != answer(path, "nowhere"):
-                deadline.check()
-        status, text, _ = answer(path, "nowhere")
-        assert (status == 403) == (path in REFUSED), path
-        assert "Arguments hidden" in text
+            found, nothing = answer_and_control(path, word)
+            assert found == nothing, path
+        assert (nothing[0] == 403) == (path in REFUSED), path
+        assert "Arguments hidden" in nothing[1]
 
 
 @pytest.mark.slow
