@@ -11,7 +11,8 @@ class _NoTransport(sentry_sdk.Transport):
 
 
 def recording_client(record, **options):
-    """Calls ``record`` with each event. Use it in ``with``, which ends its threads."""
+    """Calls ``record`` with each event. Use it in ``with``, which ends its threads:
+    they draw random numbers, which fails Hypothesis's tests."""
     return sentry_sdk.Client(
         before_send=lambda event, _: record(event),
         transport=_NoTransport(),  # Without one, closing the client does nothing.
