@@ -28,15 +28,14 @@ class Burst:
             self._errors = errors
             self.note_activity()
 
-    def note_activity(self) -> None:
-        self._active_at = max(self._active_at, time.monotonic())
+    def note_activity(self, lasts_s: float = 0) -> None:
+        self._active_at = max(self._active_at, time.monotonic() + lasts_s)
         self._empty_since = None
 
     def note_delay(self, asked_s: float, given_s: float) -> None:
         """Stay for a job that would be due in time if it waited only as it asked."""
         if asked_s < EMPTY_S:
-            self.note_activity()
-            self._active_at = max(self._active_at, time.monotonic() + given_s)
+            self.note_activity(given_s)
 
     def has_ended(self, streams: Iterable[str], outbox_at: float | None) -> bool:
         """Call this periodically, with when the outbox was last empty, if any."""
