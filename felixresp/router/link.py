@@ -51,7 +51,7 @@ class Link(Peer):
         self.session: Session | None = None  # What the shard has.
         self.replies_due = 0
         self.report_due = False
-        self.unreported = False  # Requests were sent under CLIENT REPLY OFF.
+        self.unreported = False  # No count or report covers the last requests.
         self.calls: deque[Call] = deque()
         self.may_block = False  # Said of the requests that are under way.
         self.used = False  # It carried more than a session's setup.
@@ -112,16 +112,22 @@ class Link(Peer):
         self.put([self.client.router.mark, *words])
 
     def ask_for_report(self) -> None:
+        """The new report replaces one that is due."""
+        self._stale_reports += self.report_due
         self.send_control(REPORT)
         self.report_due, self.unreported = True, False
 
     def put_unawaited(self, request: list[bytes]) -> None:
-        """Queue a request whose reply will wait behind unread output, which is no sign
-        of a late shard. Its report replaces one that is due."""
-        self._stale_reports += self.report_due
-        self.asked_s, self.repeatable = 0.0, None
+        """Queue a request without a wait for the last one's report. The next report is
+        asked for when that one comes, as each costs the shard more than a request."""
+        if self.client.unsent_bytes:  # A reply behind unread output is not late.
+            self.asked_s = 0.0
+        self.repeatable = None
         self.put(request)
-        self.ask_for_report()
+        if self.report_due:
+            self.unreported = True
+        else:
+            self.ask_for_report()
 
     def adopt(self, session: Session) -> None:
         """Give the shard this session, before the requests that are not sent yet."""
@@ -233,7 +239,11 @@ class Link(Peer):
             self._stale_reports -= 1
         elif self._frames.kind == 0:
             self.report_due = False
-            self.client.take_report(self, decode_report(frame))
+            if self.unreported:  # Later requests have outdated this report.
+                self.ask_for_report()
+                self.flush()
+            else:
+                self.client.take_report(self, decode_report(frame))
         else:
             call = self.calls.popleft()
             call.reply, call.done = frame, True
@@ -244,6 +254,14 @@ class Link(Peer):
         """What a shard has sent before it hung up is read in any case: its end may be
         the client's too."""
         super().set_reading(reading or self.hung_up)
+
+    def shut_down(self) -> None:
+        """No report can be asked for afterwards, so an outdated one is replaced now."""
+        if self.unreported and self.report_due:
+            self.ask_for_report()
+            self.flush()
+        if not self.unsent_bytes:
+            super().shut_down()
 
     def on_change(self) -> None:
         if self.at_eof:
