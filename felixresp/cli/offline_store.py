@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser
 from collections.abc import Coroutine
 from pathlib import Path
@@ -16,6 +15,7 @@ from felixresp.storage.checkpoint.image import Reader
 from felixresp.storage.checkpoint.missing_payloads import describe_missing
 from felixresp.storage.filling import checkpoint, fill_store
 from felixresp.storage.stores import CheckpointedStore, choose_store, is_url
+from felixresp.system.base_loop import run_on_base_loop
 
 STORE_FORMS = "a data directory, or postgresql://USER@HOST/DATABASE"
 
@@ -39,7 +39,7 @@ def add_store_allow(parser: ArgumentParser) -> None:
 def run_with_stores(job: Coroutine[None, None, str]) -> int:
     """Run ``job``, print its summary or its StoreError, and return the exit status."""
     try:
-        print(asyncio.run(job))  # The stores need a running loop.
+        print(run_on_base_loop(job))  # The stores need a running loop.
     except StoreError as error:
         return fail(error)
     return 0

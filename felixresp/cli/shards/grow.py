@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentTypeError, Namespace
 from functools import partial
 from pathlib import Path
@@ -13,6 +12,7 @@ from felixresp.config import SHARDS_MAX, Settings
 from felixresp.shards.grow import directory
 from felixresp.storage.base import StoreError
 from felixresp.storage.stores import is_url, postgresql_address
+from felixresp.system.base_loop import run_on_base_loop
 from felixresp.system.support import IS_LINUX, NO_SHARDS
 
 _DESCRIPTION = (
@@ -73,7 +73,7 @@ def _grow(args: Namespace) -> int:
         raise StoreError(msg)
     else:
         job = directory.grow(Path(args.store), args.count, say, force=args.force)
-    asyncio.run(job)
+    run_on_base_loop(job)
     noun = "shards" if args.count > 1 else "shard"
     say(f"the store has {args.count} {noun}")
     return 0

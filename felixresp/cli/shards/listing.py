@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from argparse import Namespace
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
@@ -20,6 +19,7 @@ from felixresp.shard_map import DATABASE_SLOTS, Process, Shard
 from felixresp.storage.base import StoreError
 from felixresp.storage.stores import is_url, open_map
 from felixresp.storage.survey import Report, Survey, node_of
+from felixresp.system.base_loop import run_on_base_loop
 from felixresp.text.escaping import printable
 from felixresp.text.formatting import number
 
@@ -59,7 +59,7 @@ def add_parser(commands: Any) -> None:
 
 
 def _list(args: Namespace) -> int:
-    survey, reports = asyncio.run(_read(args.store))
+    survey, reports = run_on_base_loop(_read(args.store))
     rows = [_listed(s, survey, reports.get(s.id)) for s in sorted(survey.shards)]
     warnings = list(_warnings(rows, survey, reports, shared=is_url(args.store)))
     if args.json:

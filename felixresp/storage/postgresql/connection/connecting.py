@@ -25,6 +25,7 @@ from felixresp.storage.postgresql.connection.password_file import Password
 from felixresp.storage.postgresql.connection.url import BadOption, Url
 from felixresp.system.base_loop import drop_tracebacks
 from felixresp.system.out_of_memory import describe_error
+from felixresp.system.resolver import Attempts
 
 if TYPE_CHECKING:
     from felixresp.storage.postgresql.connection.link import Link
@@ -102,6 +103,7 @@ _POOLER = (
 # standby, or an outage would end in a failover.
 _PAUSE_MAX_S = 0.5
 _LOGIN_PAUSE_MAX_S = 2.0  # Providers block clients with many failed logins.
+_EXTRA_TRIES_MAX = 16  # Beyond one for each host: for more addresses, or a slow lookup.
 _SETTINGS = "select name, current_setting(name) from unnest($1::text[]) as name"
 # Host, port and database, if no password can be mixed into them.
 _PLACE = re.compile(r"[^:]+://(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?")
@@ -172,19 +174,25 @@ class Address:
             settings[_SYNCHRONOUS_COMMIT] = "on"
         self.backoff.begin_attempt()
         try:
-            connection = await self._connect_any(timeout_s, settings)
+            with Attempts() as attempts:
+                connection = await self._connect_any(timeout_s, settings, attempts)
         except TimeoutError:  # That was pause enough.
             raise
         except PG_ERRORS as error:
+            attempts.restore_order()
             is_login = isinstance(error, LoginFailed)
             pause_max_s = _LOGIN_PAUSE_MAX_S if is_login else _PAUSE_MAX_S
             self.backoff.note_failure(error, pause_max_s)
             raise
+        if getattr(connection.get_settings(), "in_hot_standby", "") == "on":
+            attempts.restore_order()
         self.backoff.reset()
         self._has_worked = True
         return connection
 
-    async def _connect_any(self, timeout_s: float, settings: dict[str, str]) -> Any:
+    async def _connect_any(
+        self, timeout_s: float, settings: dict[str, str], attempts: Attempts
+    ) -> Any:
         before, hosts, after = self._parts
         tries = len(hosts)
         while True:
@@ -200,7 +208,8 @@ class Address:
                 hosts = [*hosts[1:], hosts[0]]
                 self._parts = before, hosts, after
                 tries -= 1
-                if not tries:
+                extra_tries = _EXTRA_TRIES_MAX if attempts.note_timeout() else 0
+                if tries + extra_tries <= 0:
                     pool = (
                         "; the proxy may have no session to give"
                         if self.has_proxy
