@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import select
 import socket
+import struct
 import sys
 from contextlib import suppress
 from typing import Final
@@ -38,6 +39,11 @@ def unsent_bytes(file: int) -> int:
     return int.from_bytes(count, sys.byteorder)
 
 
+def reset_at_close(sock: socket.socket) -> None:
+    """Make the close a reset, which discards the output that waits in the kernel."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+
 def keep_alive(sock: socket.socket, seconds: int) -> None:
     """Probe the peer after so many idle seconds; never with 0."""
     if not seconds:
@@ -57,7 +63,7 @@ def keep_alive(sock: socket.socket, seconds: int) -> None:
 def watch_link(sock: socket.socket, seconds: int) -> None:
     """Like ``keep_alive``, for a connection to another server. It also fails if a
     request stays unacknowledged for as long, during which TCP sends no probes. That is
-    not for clients: it would disconnect one that is slow to read."""
+    not for clients, which may be slow to read: see dead_clients.py."""
     keep_alive(sock, seconds)
     if IS_LINUX:
         timeout_ms = min(2000 * seconds, _INT_MAX)

@@ -1,0 +1,125 @@
+"""A client that owes an answer is disconnected, and a live one never is."""
+
+import asyncio
+import select
+import socket
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from felixresp.system import dead_clients
+from felixresp.system.dead_clients import DeadClientWatch
+from tests.support.server_process import HOST
+from tests.support.vanishing import vanish
+from tests.support.waiting import WAIT_S, Deadline
+
+pytestmark = pytest.mark.slow
+KEEPALIVE_S, LIMIT_S = 1, 2
+
+
+@pytest.fixture
+def connect(monkeypatch):
+    """Makes the server's and the client's end of a connection."""
+    monkeypatch.setattr(dead_clients, "_TICK_S", 0.02)
+
+    def pair():
+        client = stack.enter_context(socket.create_connection(address, WAIT_S))
+        server = stack.enter_context(listener.accept()[0])
+        server.setblocking(False)
+        return server, client
+
+    with ExitStack() as stack:
+        listener = stack.enter_context(socket.create_server((HOST, 0)))
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 * 1024)
+        address = listener.getsockname()
+        yield pair
+
+
+def watch_until(condition, keepalives):
+    """``keepalives`` has the seconds of each socket."""
+
+    async def run():
+        watch, deadline = DeadClientWatch(asyncio.get_running_loop()), Deadline()
+        for sock, seconds in keepalives.items():
+            watch.add(sock, seconds)
+        while not condition():
+            deadline.check()
+            await asyncio.sleep(0.02)
+        return watch
+
+    return asyncio.run(run())
+
+
+def has_ended(sock):
+    poller = select.poll()
+    poller.register(sock, select.POLLHUP)
+    return bool(poller.poll(0))
+
+
+def silent_s(sock):
+    return dead_clients._read_silence(sock)[0]
+
+
+def fill(sock):
+    """Send until the peer's window is closed; returns the bytes."""
+    sent_bytes = 0
+    while select.select([], [sock], [], 0.1)[1]:
+        with suppress(BlockingIOError):
+            sent_bytes += sock.send(bytes(64 * 1024))
+    return sent_bytes
+
+
+def test_each_vanished_client_has_its_own_limit(connect):
+    keepalives = {}
+    for seconds in (0, 3600, KEEPALIVE_S):
+        server, client = connect()
+        vanish(client)
+        server.send(b"reply")
+        keepalives[server] = seconds
+
+    watch_until(lambda: has_ended(server), keepalives)
+
+    assert silent_s(server) >= LIMIT_S
+    assert list(map(has_ended, keepalives)) == [False, False, True]
+
+
+def test_a_client_that_reads_nothing_stays_until_it_vanishes(connect):
+    (live, _), (dead, client) = connect(), connect()
+    fill(live), fill(dead)
+    vanish(client)
+    keepalives = dict.fromkeys([live, dead], KEEPALIVE_S)
+
+    watch_until(lambda: has_ended(dead) and silent_s(live) > 1.2 * LIMIT_S, keepalives)
+
+    assert not has_ended(live)
+
+
+def test_a_client_that_still_sends_is_not_silent(connect):
+    """The kernel notes no acknowledgement while a client only sends."""
+    (server, client), (clock, vanished) = connect(), connect()
+    vanish(vanished)
+    clock.send(b"reply")
+
+    def send():
+        client.send(b"request")
+        server.setblocking(True)
+        server.recv(100)
+        return has_ended(clock)
+
+    watch_until(send, dict.fromkeys([server, clock], KEEPALIVE_S))
+
+    assert silent_s(server) < silent_s(clock) / 2
+
+
+def test_closed_sockets_are_forgotten(connect):
+    (closed, _), (clock, vanished) = connect(), connect()
+    vanish(vanished)
+    clock.send(b"reply")
+
+    def close():
+        closed.close()
+        return has_ended(clock)
+
+    watch = watch_until(close, {closed: KEEPALIVE_S, clock: 2 * KEEPALIVE_S})
+
+    assert not watch._watched
