@@ -123,6 +123,8 @@ async def serve(
         _ignore_signals(loop)
         return
     notify_loading()
+    if isinstance(store, SharedStore):  # Its time as a standby is no part of recovery.
+        began_ns = clock.ns()
     clock.align()  # The system clock may have been set while this server stood by.
     with may_block(), gc_paused():
         server = _open_server(settings, store, clock, certificates, shard)

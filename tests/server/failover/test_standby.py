@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -80,3 +81,18 @@ def test_the_owner_tells_how_many_stand_by(start: Callable[[], ServerProcess]) -
         until(lambda: standing_by() == 1)
         other.kill()
         until(lambda: standing_by() == 0)
+
+
+def test_the_time_of_recovery_leaves_out_the_time_as_a_standby(
+    start: Callable[[], ServerProcess],
+) -> None:
+    owner, other = start(), start()
+    with redis.Redis(port=other.port) as client:
+        assert client.blpop("nothing", 1) is None
+    stopped_s = time.monotonic()
+
+    owner.terminate()
+
+    (line,) = until(lambda: [line for line in other.lines if "ready on" in line])
+    *_, took_s, _ = line.split()
+    assert float(took_s) <= time.monotonic() - stopped_s + 0.01  # It is rounded.
