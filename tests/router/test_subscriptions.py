@@ -37,7 +37,8 @@ def until_it_waits_at(sock, line):
     def waiting():
         return sock.recv(65536, socket.MSG_PEEK) if unread_bytes(sock.fileno()) else b""
 
-    until(lambda: request(words(line)) in waiting())
+    expected = request(words(line))
+    until(lambda: expected in waiting())
 
 
 def kinds(client, count):
@@ -76,12 +77,13 @@ def test_the_next_request_goes_by_the_last_subscription(cluster):
 
 def test_a_protocol_error_comes_after_their_replies(cluster):
     client, link = subscriber_of(cluster, 2)
+    many = "SUBSCRIBE" + " b" * 5000  # The router needs several reads for the replies.
 
     with cluster.shards[0].stopped():
-        client.send_raw(b"SUBSCRIBE a\r\nSUBSCRIBE b\r\n*x\r\n")
-        until_it_waits_at(link, "SUBSCRIBE b")
+        client.send_raw(b"SUBSCRIBE a\r\n%b\r\n*x\r\n" % many.encode())
+        until_it_waits_at(link, many)
 
-    assert kinds(client, 2) == [b"subscribe"] * 2
+    assert kinds(client, 5001) == [b"subscribe"] * 5001
     assert client.read().raw.startswith(b"-ERR Protocol error")
 
 

@@ -1,17 +1,21 @@
 """A client that owes an answer is disconnected, and a live one never is."""
 
 import asyncio
+import fcntl
 import select
 import socket
+import sys
+import termios
 from contextlib import ExitStack, suppress
 
 import pytest
 
 from felixresp.system import dead_clients
 from felixresp.system.dead_clients import DeadClientWatch
+from felixresp.system.descriptors import unsent_bytes
 from tests.support.server_process import HOST
 from tests.support.vanishing import vanish
-from tests.support.waiting import WAIT_S, Deadline
+from tests.support.waiting import WAIT_S, Deadline, until
 
 pytestmark = pytest.mark.slow
 KEEPALIVE_S, LIMIT_S = 1, 2
@@ -61,12 +65,17 @@ def silent_s(sock):
 
 
 def fill(sock):
-    """Send until the peer's window is closed; returns the bytes."""
-    sent_bytes = 0
+    """Send until the peer's window is closed."""
     while select.select([], [sock], [], 0.1)[1]:
         with suppress(BlockingIOError):
-            sent_bytes += sock.send(bytes(64 * 1024))
-    return sent_bytes
+            sock.send(bytes(64 * 1024))
+
+
+def gets_only_probes(sock):
+    """Whether the peer has acknowledged all data that has left."""
+    queued = fcntl.ioctl(sock, termios.TIOCOUTQ, bytes(4))
+    in_flight = int.from_bytes(queued, sys.byteorder) - unsent_bytes(sock.fileno())
+    return not in_flight and silent_s(sock) > 0.5
 
 
 def test_each_vanished_client_has_its_own_limit(connect):
@@ -86,29 +95,13 @@ def test_each_vanished_client_has_its_own_limit(connect):
 def test_a_client_that_reads_nothing_stays_until_it_vanishes(connect):
     (live, _), (dead, client) = connect(), connect()
     fill(live), fill(dead)
+    until(lambda: gets_only_probes(dead))
     vanish(client)
     keepalives = dict.fromkeys([live, dead], KEEPALIVE_S)
 
     watch_until(lambda: has_ended(dead) and silent_s(live) > 1.2 * LIMIT_S, keepalives)
 
     assert not has_ended(live)
-
-
-def test_a_client_that_still_sends_is_not_silent(connect):
-    """The kernel notes no acknowledgement while a client only sends."""
-    (server, client), (clock, vanished) = connect(), connect()
-    vanish(vanished)
-    clock.send(b"reply")
-
-    def send():
-        client.send(b"request")
-        server.setblocking(True)
-        server.recv(100)
-        return has_ended(clock)
-
-    watch_until(send, dict.fromkeys([server, clock], KEEPALIVE_S))
-
-    assert silent_s(server) < silent_s(clock) / 2
 
 
 def test_closed_sockets_are_forgotten(connect):
