@@ -1,13 +1,15 @@
 """DNS lookups that outlast a dead name server, and put a silent address last.
 
-Every connection looks its name up anew, so a name that moves is followed. A name server
-that is down delays each lookup by 5 s, which is longer than most timeouts. So a lookup
-goes on without its caller, and the last answer serves until it ends.
+Every connection looks its name up anew: an old answer could lead to a former primary. A
+name server that is down delays each lookup by 5 s, which is longer than most timeouts.
+So a lookup goes on without its caller. While lookups are that slow they run back to
+back, and connections take the latest answer.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 from concurrent.futures import Future
 from contextvars import ContextVar
@@ -17,65 +19,62 @@ from threading import Lock, Thread
 from time import monotonic
 from typing import Any, Final
 
-_SLOW_S = 0.25  # A lookup that takes longer is not awaited, if there is a last answer.
-_FIRST_ANSWER_S = 30.0  # How long attempts to connect go on for a name's first answer.
+_LOG = logging.getLogger(__name__)
+_SLOW_S = 1.0
 _NAMES_MAX: Final = 1024
 
 AddressInfo = tuple[Any, ...]  # An item of getaddrinfo's list.
-_Lookup = Future[list[AddressInfo] | Exception]
+_Answer = list[AddressInfo] | Exception
 
 
 class _Name:
-    """The last answer to one query. All event loops of a process share it."""
+    """The lookups of one query. All event loops of a process share them."""
 
     def __init__(self, *query: Any) -> None:
-        self.first_asked_s = self._asked_s = monotonic()
         self.silent: list[AddressInfo] = []  # In the order of their last timeouts.
         self._query = query
-        self._addresses: list[AddressInfo] = []
-        self._lookup: _Lookup | None = None
+        self._answer: Future[_Answer] | None = None  # Set while a thread looks up.
         self._starting = Lock()
 
-    @property
-    def is_known(self) -> bool:
-        return bool(self._addresses)
-
     async def resolve(self) -> list[AddressInfo]:
-        last, lookup = self._addresses, self._begin_lookup()
-        waiter = asyncio.wrap_future(lookup)
-        wait_s = self._asked_s + _SLOW_S - monotonic() if last else None
-        try:
-            await asyncio.wait([waiter], timeout=wait_s)
-        finally:
-            waiter.cancel()
-        answer = lookup.result() if lookup.done() else last
+        answer = await asyncio.wrap_future(self._begin_lookup())
         if isinstance(answer, Exception):
-            raise copy(answer)  # A stored error would keep its traceback's frames.
-        silent = [each for each in self.silent if each in answer]
-        self.silent = silent
+            raise copy(answer)  # A shared error would collect its callers' tracebacks.
+        silent = self.silent = [each for each in self.silent if each in answer]
         return [each for each in answer if each not in silent] + silent
 
-    def _begin_lookup(self) -> _Lookup:
-        """Return the lookup that is under way, or a new one."""
+    def _begin_lookup(self) -> Future[_Answer]:
+        """Start a thread, unless one is running."""
         with self._starting:
-            if self._lookup is None or self._lookup.done():
-                lookup: _Lookup = Future()
-                lookup.set_running_or_notify_cancel()  # No waiter can cancel it now.
+            if self._answer is None:
+                first: Future[_Answer] = Future()
+                first.set_running_or_notify_cancel()  # No waiter can cancel it now.
                 # An executor's thread would delay the exit of the process.
-                Thread(target=self._look_up, args=(lookup,), daemon=True).start()
-                self._lookup, self._asked_s = lookup, monotonic()
-            return self._lookup
+                Thread(target=self._look_up, args=(first,), daemon=True).start()
+                self._answer = first
+            return self._answer
 
-    def _look_up(self, lookup: _Lookup) -> None:
-        try:
-            self._addresses = list(socket.getaddrinfo(*self._query))
-        except Exception as error:
-            # A name may be removed to keep clients away from a former primary.
-            if getattr(error, "errno", None) != socket.EAI_AGAIN:
-                self._addresses = []
-            lookup.set_result(self._addresses or copy(error))
-        else:
-            lookup.set_result(self._addresses)
+    def _look_up(self, first: Future[_Answer]) -> None:
+        """Repeat the lookup until it is quick."""
+        while True:
+            began_s, latest = monotonic(), Future[_Answer]()
+            try:
+                latest.set_result(list(socket.getaddrinfo(*self._query)))
+            except Exception as error:
+                latest.set_result(copy(error))
+            took_s = monotonic() - began_s
+            with self._starting:
+                self._answer = latest if took_s >= _SLOW_S else None
+            if not first.done():
+                first.set_result(latest.result())
+                if took_s >= _SLOW_S:
+                    _LOG.warning(
+                        "the DNS lookup of %s took %.0f s: check the name servers",
+                        self._query[0],
+                        took_s,
+                    )
+            if took_s < _SLOW_S:
+                return
 
 
 _name_of = lru_cache(_NAMES_MAX)(_Name)
@@ -98,7 +97,7 @@ class Attempts:
     def __init__(self) -> None:
         self._last: tuple[_Name, list[AddressInfo]] | None = None  # Of this attempt.
         self._untried: dict[_Name, list[AddressInfo]] = {}  # Of names with a timeout.
-        self._awaited_first_answer = False
+        self.was_slow = False  # A lookup has taken much of this attempt's time.
 
     def __enter__(self) -> Attempts:
         self._token = _ATTEMPTS.set(self)
@@ -109,12 +108,12 @@ class Attempts:
 
     async def resolve(self, name: _Name) -> list[AddressInfo]:
         self._last, began_s = None, monotonic()
-        is_new = not name.is_known and began_s < name.first_asked_s + _FIRST_ANSWER_S
         try:
             addresses = await name.resolve()
-        finally:
-            if is_new and monotonic() - began_s >= _SLOW_S:
-                self._awaited_first_answer = True
+        except asyncio.CancelledError:
+            self.was_slow = True
+            raise
+        self.was_slow |= monotonic() - began_s >= _SLOW_S
         self._last = name, addresses
         return addresses
 
@@ -126,8 +125,7 @@ class Attempts:
             name.silent = [*(each for each in name.silent if each != first), first]
             untried = self._untried.get(name, others)
             self._untried[name] = [each for each in untried if each != first]
-        was_slow = self._awaited_first_answer
-        self._last, self._awaited_first_answer = None, False
+        was_slow, self.was_slow, self._last = self.was_slow, False, None
         return was_slow or any(self._untried.values())
 
     def restore_order(self) -> None:

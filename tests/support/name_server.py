@@ -3,7 +3,8 @@
 import secrets
 import socket
 from contextlib import contextmanager
-from threading import Event
+from math import inf
+from threading import Condition
 
 from tests.support.waiting import WAIT_S
 
@@ -15,25 +16,34 @@ class NameServer:
         self.name = f"db-{secrets.token_hex(4)}.example"  # Answers outlive a test.
         self.answer = []
         self.lookups = 0
-        self._is_up = Event()
-        self._is_up.set()
+        self._may_end = inf  # So many of the lookups.
+        self._changed = Condition()
         self._real = socket.getaddrinfo
         monkeypatch.setattr(socket, "getaddrinfo", self._look_up)
 
     @contextmanager
     def down(self):
         """Lookups hang until the end of the block."""
-        self._is_up.clear()
+        self._let_end(self.lookups)
         try:
             yield
         finally:
-            self._is_up.set()
+            self._let_end(inf)
+
+    def let_one_end(self):
+        self._let_end(self._may_end + 1)
+
+    def _let_end(self, count):
+        with self._changed:
+            self._may_end = count
+            self._changed.notify_all()
 
     def _look_up(self, host, *query, **options):
         if host != self.name:
             return self._real(host, *query, **options)
-        self.lookups += 1
-        self._is_up.wait(2 * WAIT_S)
+        with self._changed:
+            number = self.lookups = self.lookups + 1
+            self._changed.wait_for(lambda: number <= self._may_end, 2 * WAIT_S)
         if isinstance(self.answer, int):
             raise socket.gaierror(self.answer, "no answer")
         return [row for at in self.answer for row in self._real(at, *query, **options)]

@@ -1,9 +1,10 @@
-"""A name is looked up for each connection, and its last answer outlasts DNS."""
+"""A name is looked up for each connection, also while lookups are slow."""
 
 import asyncio
 import socket
 import subprocess
 import sys
+import threading
 
 import pytest
 
@@ -40,43 +41,49 @@ def test_a_name_that_moves_is_followed_at_once(dns):
     assert look_up(dns) == NEW
 
 
-def test_the_last_answer_serves_until_a_slow_lookup_ends(dns, monkeypatch):
+def test_an_old_answer_is_not_used_while_a_lookup_hangs(dns):
     look_up(dns)
-    monkeypatch.setattr(resolver, "_SLOW_S", 0)
     dns.answer = NEW
 
-    with dns.down():
-        assert [look_up(dns) for _ in range(3)] == [OLD] * 3
-        until(lambda: dns.lookups > 1)
-        assert dns.lookups == 2
-
-    until(lambda: look_up(dns) == NEW)
-
-
-def test_a_lookup_outlasts_its_callers_timeout(dns):
     with dns.down():
         for _ in range(2):
             with pytest.raises(TimeoutError):
                 look_up(dns, timeout_s=0.01)
-        assert until(lambda: dns.lookups) == 1
+        until(lambda: dns.lookups > 1)
+        assert dns.lookups == 2  # It has outlasted its first caller.
 
-    assert look_up(dns) == OLD
-
-
-def test_the_last_answer_serves_while_no_name_server_answers(dns):
-    look_up(dns)
-    dns.answer = socket.EAI_AGAIN
-
-    assert look_up(dns) == OLD
+    assert look_up(dns) == NEW
 
 
-def test_a_name_that_is_removed_leads_nowhere(dns):
-    look_up(dns)
+def test_slow_lookups_run_back_to_back_until_one_is_quick(dns, monkeypatch, caplog):
+    monkeypatch.setattr(resolver, "_SLOW_S", 0)
+    threads = set(threading.enumerate())
 
-    for dns.answer in (socket.EAI_NONAME, socket.EAI_AGAIN):
+    with dns.down():
+        dns.let_one_end()
+        assert look_up(dns) == OLD
+        until(lambda: dns.lookups == 2)
+        dns.answer = NEW
+        assert look_up(dns) == OLD
+
+        dns.let_one_end()
+        until(lambda: dns.lookups == 3)
+        assert look_up(dns) == NEW
+
+        dns.answer = socket.EAI_NONAME
+        dns.let_one_end()
+        until(lambda: dns.lookups == 4)
         with pytest.raises(socket.gaierror) as raised:
             look_up(dns)
-        assert raised.value.errno == dns.answer
+        assert raised.value.errno == socket.EAI_NONAME
+        monkeypatch.setattr(resolver, "_SLOW_S", WAIT_S)
+        dns.answer = NEW
+
+    until(lambda: set(threading.enumerate()) <= threads)
+    dns.answer = OLD
+    assert look_up(dns) == OLD
+    (line,) = caplog.messages
+    assert line.startswith(f"the DNS lookup of {dns.name} took")
 
 
 def test_a_lookup_does_not_delay_the_exit():

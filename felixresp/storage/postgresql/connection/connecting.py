@@ -103,7 +103,7 @@ _POOLER = (
 # standby, or an outage would end in a failover.
 _PAUSE_MAX_S = 0.5
 _LOGIN_PAUSE_MAX_S = 2.0  # Providers block clients with many failed logins.
-_EXTRA_TRIES_MAX = 16  # Beyond one for each host: for more addresses, or a slow lookup.
+_EXTRA_TRIES_MAX = 30  # Beyond one for each host: for more addresses, or a slow lookup.
 _SETTINGS = "select name, current_setting(name) from unnest($1::text[]) as name"
 # Host, port and database, if no password can be mixed into them.
 _PLACE = re.compile(r"[^:]+://(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?")
@@ -208,14 +208,9 @@ class Address:
                 hosts = [*hosts[1:], hosts[0]]
                 self._parts = before, hosts, after
                 tries -= 1
+                msg = self._explain_timeout(attempts)
                 extra_tries = _EXTRA_TRIES_MAX if attempts.note_timeout() else 0
                 if tries + extra_tries <= 0:
-                    pool = (
-                        "; the proxy may have no session to give"
-                        if self.has_proxy
-                        else ""
-                    )
-                    msg = f"the attempt to connect timed out{pool}"
                     raise TimeoutError(msg) from None
             except OSError:  # An untrusted certificate is a ValueError too.
                 raise
@@ -224,6 +219,12 @@ class Address:
                     raise OSError(_explain_url(error)) from None
                 msg = f"cannot use {self.shown}: {_explain_url(error)}"
                 raise StoreError(msg) from None
+
+    def _explain_timeout(self, attempts: Attempts) -> str:
+        if attempts.was_slow:
+            return "the DNS lookup timed out; check the name servers"
+        pool = "; the proxy may have no session to give" if self.has_proxy else ""
+        return f"the attempt to connect timed out{pool}"
 
     async def _open_session(self, url: Url, settings: dict[str, str]) -> Any:
         """A proxy drops or refuses startup parameters, so there they are set later."""

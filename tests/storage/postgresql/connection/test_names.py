@@ -28,6 +28,7 @@ TIMEOUT_S = 1.0
 
 @pytest.fixture
 def dns(monkeypatch):
+    monkeypatch.setattr(resolver, "_SLOW_S", WAIT_S)  # No lookup outlives its test.
     return NameServer(monkeypatch)
 
 
@@ -110,7 +111,6 @@ def test_a_standby_does_not_replace_a_primary_that_was_silent(dns, listen, optio
 @pytest.mark.parametrize(("count", "tried"), [(1, [1]), (2, [1, 1]), (4, [1, 1, 1, 0])])
 def test_a_call_tries_each_address_once(dns, listen, monkeypatch, count, tried):
     monkeypatch.setattr(connecting, "_EXTRA_TRIES_MAX", 2)
-    monkeypatch.setattr(resolver, "_SLOW_S", WAIT_S)
     dns.answer, port = [f"127.0.0.{2 + n}" for n in range(count)], free_port()
     listeners = [listen(host, port) for host in dns.answer]
 
@@ -120,8 +120,7 @@ def test_a_call_tries_each_address_once(dns, listen, monkeypatch, count, tried):
     assert list(map(count_connections, listeners)) == tried
 
 
-def test_a_slow_first_lookup_does_not_use_up_the_call(postgres, dns, monkeypatch):
-    monkeypatch.setattr(resolver, "_SLOW_S", 0)
+def test_a_slow_lookup_does_not_use_up_the_call(postgres, dns):
     dns.answer = [HOST]
 
     async def connect():
@@ -135,14 +134,11 @@ def test_a_slow_first_lookup_does_not_use_up_the_call(postgres, dns, monkeypatch
     assert run_on_base_loop(connect()) == HOST
 
 
-def test_the_wait_for_a_first_lookup_ends(dns, monkeypatch):
-    monkeypatch.setattr(resolver, "_SLOW_S", 0)
-    monkeypatch.setattr(resolver, "_FIRST_ANSWER_S", 0.01)
-    monkeypatch.setattr(connecting, "_EXTRA_TRIES_MAX", 10**6)
+def test_the_wait_for_a_lookup_ends_and_names_dns(dns):
     address = Address(f"postgresql://ann@{dns.name}/jobs")
 
-    with dns.down(), pytest.raises(TimeoutError, match="attempt to connect"):
-        run_on_base_loop(asyncio.wait_for(reach(address, 0.02), WAIT_S))
+    with dns.down(), pytest.raises(TimeoutError, match="check the name servers"):
+        run_on_base_loop(reach(address, 0.02))
 
 
 def test_a_slow_lookup_does_not_hide_the_next_host(postgres, dns):
