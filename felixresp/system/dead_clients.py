@@ -8,17 +8,20 @@ a live client that is slow to read. So this asks the kernel how long a client is
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 import struct
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from felixresp.system.descriptors import keep_alive, reset_at_close
+from felixresp.system.descriptors import keep_alive
 from felixresp.system.support import IS_LINUX
 
+_LOG = logging.getLogger(__name__)
 _TICK_S = 1.0
 _ANSWER_MS: Final = 1000  # A live peer acknowledges a packet within this time.
 _PROBES: Final = 3  # Unanswered ones, as for keepalive.
+_RETRANSMIT_MS: Final = 900_000  # As long as on a socket that is open.
 # Of Linux's tcp_info: probes, last_data_sent, last_data_recv and last_ack_recv.
 _TCP_INFO: Final = struct.Struct("3xB40xI4xII")
 
@@ -45,19 +48,32 @@ class DeadClientWatch:
             self._watched[sock.fileno()] = _Watched(sock, limit_s, due_s)
 
     def _tick(self) -> None:
-        now_s = self._loop.time()
+        now_s, dead_hosts = self._loop.time(), []
         for fd in [fd for fd, each in self._watched.items() if each.due_s <= now_s]:
             sock, limit_s, _ = self._watched.pop(fd)
             with suppress(OSError):  # It is closed.
                 silent_s, is_answer_overdue = _read_silence(sock)
                 if silent_s >= limit_s and is_answer_overdue:
-                    reset_at_close(sock)  # Or a job could still arrive, much too late.
-                    sock.shutdown(socket.SHUT_RDWR)  # Its owner then sees the end.
+                    dead_hosts.append(sock.getpeername()[0])
+                    _disconnect(sock)
                 else:
                     due_s = now_s + limit_s - silent_s
                     self._watched[fd] = _Watched(sock, limit_s, due_s)
         if self._watched:
             self._loop.call_later(_TICK_S, self._tick)
+        if dead_hosts:
+            _LOG.warning(
+                "%d unreachable clients are disconnected, such as one at %s",
+                len(dead_hosts),
+                dead_hosts[0],
+            )
+
+
+def _disconnect(sock: socket.socket) -> None:
+    """Make the socket's owner see the end. The kernel retransmits after the close too:
+    a client that was only cut off still waits for its reply, maybe a popped job."""
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _RETRANSMIT_MS)
+    sock.shutdown(socket.SHUT_RDWR)
 
 
 def _read_silence(sock: socket.socket) -> tuple[float, bool]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import select
 import socket
-import struct
 import sys
 from contextlib import suppress
 from typing import Final
@@ -37,11 +36,6 @@ def unsent_bytes(file: int) -> int:
     except OSError:  # A Unix socket only tells what its peer has not read.
         count = fcntl.ioctl(file, _SIOCOUTQ, bytes(4))
     return int.from_bytes(count, sys.byteorder)
-
-
-def reset_at_close(sock: socket.socket) -> None:
-    """Make the close a reset, which discards the output that waits in the kernel."""
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
 def keep_alive(sock: socket.socket, seconds: int) -> None:

@@ -8,7 +8,7 @@ import termios
 
 from tests.support.waiting import until
 
-_SO_ATTACH_FILTER = 26
+_SO_ATTACH_FILTER, _SO_DETACH_FILTER = 26, 27
 _DROP_ALL = struct.pack("HBBI", 6, 0, 0, 0)  # One BPF instruction: return 0.
 
 
@@ -19,3 +19,7 @@ def vanish(sock):
     code = ctypes.create_string_buffer(_DROP_ALL)
     program = struct.pack("HP", 1, ctypes.addressof(code))
     sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
+
+
+def reappear(sock):
+    sock.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)

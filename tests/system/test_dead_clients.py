@@ -78,7 +78,7 @@ def gets_only_probes(sock):
     return not in_flight and silent_s(sock) > 0.5
 
 
-def test_each_vanished_client_has_its_own_limit(connect):
+def test_each_vanished_client_has_its_own_limit(connect, caplog):
     keepalives = {}
     for seconds in (0, 3600, KEEPALIVE_S):
         server, client = connect()
@@ -90,6 +90,9 @@ def test_each_vanished_client_has_its_own_limit(connect):
 
     assert silent_s(server) >= LIMIT_S
     assert list(map(has_ended, keepalives)) == [False, False, True]
+    assert caplog.messages == [
+        f"1 unreachable clients are disconnected, such as one at {HOST}"
+    ]
 
 
 def test_a_client_that_reads_nothing_stays_until_it_vanishes(connect):

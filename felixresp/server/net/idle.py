@@ -6,11 +6,13 @@ client, or shows that it is in use. Output is still sent while the peer reads it
 
 from __future__ import annotations
 
+import socket
+import struct
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from felixresp.protocol.router_link import IDLE
-from felixresp.system.descriptors import reset_at_close, unsent_bytes
+from felixresp.system.descriptors import unsent_bytes
 
 if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
@@ -45,7 +47,8 @@ def reset_if_backed_up(transport: Transport) -> None:
     """Make the next close a reset if the peer is not reading. A normal close would wait
     behind the output, and the peer would never hear of it."""
     if _unsent_bytes(transport):
-        reset_at_close(transport.get_extra_info("socket"))
+        sock, at_once = transport.get_extra_info("socket"), struct.pack("ii", 1, 0)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, at_once)
 
 
 def _unsent_bytes(transport: Transport) -> int:

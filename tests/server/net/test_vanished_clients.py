@@ -6,12 +6,12 @@ from contextlib import ExitStack
 import pytest
 from redis import Redis
 
-from tests.server.running import read_exactly
+from tests.server.running import read_exactly, read_to_end
 from tests.shards.nodes import Node
 from tests.support.certificates import Authority
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
-from tests.support.vanishing import vanish
+from tests.support.vanishing import reappear, vanish
 from tests.support.waiting import WAIT_S, until
 
 pytestmark = pytest.mark.slow
@@ -74,3 +74,6 @@ def test_its_job_comes_back_and_a_slow_reader_stays(kind, has_tls, tmp_path, req
         assert entries == [(job, {b"to": b"ann"})]
         reply = b"$%d\r\n%b\r\n" % (len(LARGE), LARGE)
         assert read_exactly(slow, len(reply)) == reply
+
+        reappear(worker)  # It was only cut off, and must not wait for ever.
+        assert read_to_end(worker) == b"*-1\r\n"
