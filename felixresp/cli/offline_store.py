@@ -14,8 +14,8 @@ from felixresp.storage.base import StoreError, TakenOver, TargetCheck
 from felixresp.storage.checkpoint.image import Reader
 from felixresp.storage.checkpoint.missing_payloads import describe_missing
 from felixresp.storage.filling import checkpoint, fill_store
+from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import CheckpointedStore, choose_store, is_url
-from felixresp.system.base_loop import run_on_base_loop
 
 STORE_FORMS = "a data directory, or postgresql://USER@HOST/DATABASE"
 
@@ -39,7 +39,7 @@ def add_store_allow(parser: ArgumentParser) -> None:
 def run_with_stores(job: Coroutine[None, None, str]) -> int:
     """Run ``job``, print its summary or its StoreError, and return the exit status."""
     try:
-        print(run_on_base_loop(job))  # The stores need a running loop.
+        print(run_with_resolver(job))  # The stores need a running loop.
     except StoreError as error:
         return fail(error)
     return 0

@@ -38,9 +38,9 @@ from felixresp.shards.readiness import Readiness
 from felixresp.shards.start_checks import check_ports
 from felixresp.shards.supervised import Role, Supervised
 from felixresp.storage.base import StoreError
+from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import open_map
 from felixresp.storage.survey import Machine, NameTaken, StoredMap, Survey
-from felixresp.system.base_loop import run_on_base_loop
 from felixresp.system.liveness import STOPPING, set_unready, watch_loop
 from felixresp.system.reasons import LoggedReasons
 from felixresp.system.support import IS_LINUX, NO_SHARDS
@@ -70,7 +70,7 @@ def run(settings: Settings, announce: Callable[[str], object]) -> None:
     """Supervise until SIGTERM, SIGINT or SHUTDOWN. Raises StartError."""
     logging.getLogger().addHandler(LogHandler())
     try:
-        run_on_base_loop(_run(settings, announce))
+        run_with_resolver(_run(settings, announce))
     except (InvalidSetting, StoreError) as error:
         raise StartError(str(error)) from None
 

@@ -1,17 +1,11 @@
-"""An asyncio event loop whose closed connections leave no reference cycles, and whose
-DNS lookups are those of resolver.py."""
+"""An asyncio event loop whose closed connections leave no reference cycles."""
 
 from __future__ import annotations
 
 import asyncio
 from asyncio import selector_events
-from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
-
-from felixresp.system.resolver import resolve
-
-_T = TypeVar("_T")
+from typing import Any
 
 
 def drop_tracebacks(error: BaseException | None) -> None:
@@ -50,13 +44,3 @@ class _SocketTransport(selector_events._SelectorSocketTransport):  # type: ignor
 class BaseLoop(asyncio.SelectorEventLoop):
     def _make_socket_transport(self, *args: Any, **options: Any) -> Any:
         return _SocketTransport(self, *args, **options)
-
-    async def getaddrinfo(self, host: Any, port: Any, **options: int) -> Any:
-        names = "family", "type", "proto", "flags"
-        return await resolve(host, port, *(options.get(name, 0) for name in names))
-
-
-def run_on_base_loop(work: Coroutine[Any, Any, _T]) -> _T:
-    """Like ``asyncio.run``."""
-    with asyncio.Runner(loop_factory=BaseLoop) as runner:
-        return runner.run(work)

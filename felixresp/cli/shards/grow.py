@@ -11,8 +11,8 @@ from felixresp.cli.offline_store import STORE_FORMS, add_store_allow
 from felixresp.config import SHARDS_MAX, Settings
 from felixresp.shards.grow import directory
 from felixresp.storage.base import StoreError
+from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import is_url, postgresql_address
-from felixresp.system.base_loop import run_on_base_loop
 from felixresp.system.support import IS_LINUX, NO_SHARDS
 
 _DESCRIPTION = (
@@ -73,7 +73,7 @@ def _grow(args: Namespace) -> int:
         raise StoreError(msg)
     else:
         job = directory.grow(Path(args.store), args.count, say, force=args.force)
-    run_on_base_loop(job)
+    run_with_resolver(job)
     noun = "shards" if args.count > 1 else "shard"
     say(f"the store has {args.count} {noun}")
     return 0

@@ -17,9 +17,9 @@ from felixresp.cli.output.terminal import RED, Terminal
 from felixresp.config import Settings
 from felixresp.shard_map import DATABASE_SLOTS, Process, Shard
 from felixresp.storage.base import StoreError
+from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import is_url, open_map
 from felixresp.storage.survey import Report, Survey, node_of
-from felixresp.system.base_loop import run_on_base_loop
 from felixresp.text.escaping import printable
 from felixresp.text.formatting import number
 
@@ -59,7 +59,7 @@ def add_parser(commands: Any) -> None:
 
 
 def _list(args: Namespace) -> int:
-    survey, reports = run_on_base_loop(_read(args.store))
+    survey, reports = run_with_resolver(_read(args.store))
     rows = [_listed(s, survey, reports.get(s.id)) for s in sorted(survey.shards)]
     warnings = list(_warnings(rows, survey, reports, shared=is_url(args.store)))
     if args.json:

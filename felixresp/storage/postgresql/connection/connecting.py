@@ -22,10 +22,10 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.backoff import Backoff
 from felixresp.storage.postgresql.connection.cycles import without_cycles
 from felixresp.storage.postgresql.connection.password_file import Password
+from felixresp.storage.postgresql.connection.resolver import Attempts
 from felixresp.storage.postgresql.connection.url import BadOption, Url
 from felixresp.system.base_loop import drop_tracebacks
 from felixresp.system.out_of_memory import describe_error
-from felixresp.system.resolver import Attempts
 
 if TYPE_CHECKING:
     from felixresp.storage.postgresql.connection.link import Link

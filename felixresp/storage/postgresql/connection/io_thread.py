@@ -7,7 +7,7 @@ from collections.abc import Coroutine
 from threading import Thread
 from typing import Any, TypeVar
 
-from felixresp.system.base_loop import BaseLoop
+from felixresp.storage.postgresql.connection.resolver import ResolvingLoop
 from felixresp.system.liveness import may_block
 
 _T = TypeVar("_T")
@@ -15,7 +15,7 @@ _T = TypeVar("_T")
 
 class IOThread:
     def __init__(self) -> None:
-        self._loop = BaseLoop()
+        self._loop = ResolvingLoop()
         self._thread = Thread(
             target=self._loop.run_forever, name="postgresql", daemon=True
         )

@@ -8,10 +8,12 @@ from contextlib import ExitStack, suppress
 import pytest
 from redis import Redis
 
-from felixresp.storage.postgresql.connection import connecting
+from felixresp.storage.postgresql.connection import connecting, resolver
 from felixresp.storage.postgresql.connection.connecting import Address
-from felixresp.system import resolver
-from felixresp.system.base_loop import BaseLoop, run_on_base_loop
+from felixresp.storage.postgresql.connection.resolver import (
+    ResolvingLoop,
+    run_with_resolver,
+)
 from tests.shards.nodes import Node
 from tests.support.cycles import no_cycles
 from tests.support.fork_server import FELIXRESP
@@ -68,7 +70,7 @@ async def reach(address, timeout_s):
 
 def reach_once(url):
     """With one call, as a checkpoint or a tool makes."""
-    return run_on_base_loop(reach(Address(url), TIMEOUT_S))
+    return run_with_resolver(reach(Address(url), TIMEOUT_S))
 
 
 def test_an_address_that_drops_packets_is_skipped(postgres, dns, listen):
@@ -131,14 +133,14 @@ def test_a_slow_lookup_does_not_use_up_the_call(postgres, dns):
             assert not done
         return await reaching
 
-    assert run_on_base_loop(connect()) == HOST
+    assert run_with_resolver(connect()) == HOST
 
 
 def test_the_wait_for_a_lookup_ends_and_names_dns(dns):
     address = Address(f"postgresql://ann@{dns.name}/jobs")
 
     with dns.down(), pytest.raises(TimeoutError, match="check the name servers"):
-        run_on_base_loop(reach(address, 0.02))
+        run_with_resolver(reach(address, 0.02))
 
 
 def test_a_slow_lookup_does_not_hide_the_next_host(postgres, dns):
@@ -158,7 +160,7 @@ def test_a_failed_call_leaves_no_cycle(dns, listen, answer):
 
     dns.answer, port = answer, free_port()
     listen(SILENT, port), listen(HOST, port)
-    with asyncio.Runner(loop_factory=BaseLoop) as runner:
+    with asyncio.Runner(loop_factory=ResolvingLoop) as runner:
         runner.run(connect())  # Imports leave cycles.
         with no_cycles():
             runner.run(connect())

@@ -11,13 +11,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+from collections.abc import Coroutine
 from concurrent.futures import Future
 from contextvars import ContextVar
 from copy import copy
 from functools import lru_cache
 from threading import Lock, Thread
-from time import monotonic
-from typing import Any, Final
+from typing import Any, Final, TypeVar
+
+from felixresp.clock import seconds
+from felixresp.system.base_loop import BaseLoop
 
 _LOG = logging.getLogger(__name__)
 _SLOW_S = 1.0
@@ -25,6 +28,7 @@ _NAMES_MAX: Final = 1024
 
 AddressInfo = tuple[Any, ...]  # An item of getaddrinfo's list.
 _Answer = list[AddressInfo] | Exception
+_T = TypeVar("_T")
 
 
 class _Name:
@@ -57,12 +61,12 @@ class _Name:
     def _look_up(self, first: Future[_Answer]) -> None:
         """Repeat the lookup until it is quick."""
         while True:
-            began_s, latest = monotonic(), Future[_Answer]()
+            began_s, latest = seconds(), Future[_Answer]()
             try:
                 latest.set_result(list(socket.getaddrinfo(*self._query)))
             except Exception as error:
                 latest.set_result(copy(error))
-            took_s = monotonic() - began_s
+            took_s = seconds() - began_s
             with self._starting:
                 self._answer = latest if took_s >= _SLOW_S else None
             if not first.done():
@@ -81,14 +85,24 @@ _name_of = lru_cache(_NAMES_MAX)(_Name)
 _ATTEMPTS: Final[ContextVar[Attempts | None]] = ContextVar("attempts", default=None)
 
 
-async def resolve(*query: Any) -> list[AddressInfo]:
-    """Like ``socket.getaddrinfo``, with all six arguments."""
-    name, attempts = _name_of(*query), _ATTEMPTS.get()
-    return await (name.resolve() if attempts is None else attempts.resolve(name))
+class ResolvingLoop(BaseLoop):
+    """The event loop for connections to PostgreSQL. asyncpg asks it for addresses."""
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: int) -> Any:
+        keys = "family", "type", "proto", "flags"
+        name = _name_of(host, port, *(options.get(key, 0) for key in keys))
+        attempts = _ATTEMPTS.get()
+        return await (name.resolve() if attempts is None else attempts.resolve(name))
+
+
+def run_with_resolver(work: Coroutine[Any, Any, _T]) -> _T:
+    """Like ``asyncio.run``, for work that may connect to PostgreSQL."""
+    with asyncio.Runner(loop_factory=ResolvingLoop) as runner:
+        return runner.run(work)
 
 
 class Attempts:
-    """Follows the lookups of a ``with`` block that connects through a library.
+    """Follows the lookups of a ``with`` block that connects with asyncpg.
 
     asyncio tries a name's addresses in turn, with no timeout for each. So a silent
     address uses up the whole attempt, and the next attempt must begin with another.
@@ -107,13 +121,13 @@ class Attempts:
         _ATTEMPTS.reset(self._token)
 
     async def resolve(self, name: _Name) -> list[AddressInfo]:
-        self._last, began_s = None, monotonic()
+        self._last, began_s = None, seconds()
         try:
             addresses = await name.resolve()
         except asyncio.CancelledError:
             self.was_slow = True
             raise
-        self.was_slow |= monotonic() - began_s >= _SLOW_S
+        self.was_slow |= seconds() - began_s >= _SLOW_S
         self._last = name, addresses
         return addresses
 

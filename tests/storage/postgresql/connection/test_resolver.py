@@ -8,8 +8,8 @@ import threading
 
 import pytest
 
-from felixresp.system import resolver
-from felixresp.system.base_loop import run_on_base_loop
+from felixresp.storage.postgresql.connection import resolver
+from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from tests.support.name_server import NameServer
 from tests.support.waiting import WAIT_S, until
 
@@ -31,7 +31,7 @@ def look_up(dns, timeout_s=WAIT_S):
             found = await loop.getaddrinfo(dns.name, 5432, type=socket.SOCK_STREAM)
         return [host for *_, (host, _) in found]
 
-    return run_on_base_loop(ask())
+    return run_with_resolver(ask())
 
 
 def test_a_name_that_moves_is_followed_at_once(dns):
@@ -89,12 +89,12 @@ def test_slow_lookups_run_back_to_back_until_one_is_quick(dns, monkeypatch, capl
 def test_a_lookup_does_not_delay_the_exit():
     program = """
 import asyncio, socket, threading
-from felixresp.system.base_loop import run_on_base_loop
+from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 socket.getaddrinfo = lambda *_: threading.Event().wait()
 async def main():
     lookup = asyncio.get_running_loop().getaddrinfo("db.example", 5432)
     done, _ = await asyncio.wait([asyncio.create_task(lookup)], timeout=0.01)
     assert not done
-run_on_base_loop(main())
+run_with_resolver(main())
 """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=WAIT_S)
