@@ -63,7 +63,7 @@ class DeadClientWatch:
             self._loop.call_later(_TICK_S, self._tick)
         if dead_hosts:
             _LOG.warning(
-                "%d unreachable clients are disconnected, such as one at %s",
+                "%s unreachable clients are disconnected, such as one at %s",
                 len(dead_hosts),
                 dead_hosts[0],
             )

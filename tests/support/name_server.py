@@ -4,9 +4,9 @@ import secrets
 import socket
 from contextlib import contextmanager
 from math import inf
-from threading import Condition
+from threading import Condition, current_thread
 
-from tests.support.waiting import WAIT_S
+from tests.support.waiting import WAIT_S, until
 
 
 class NameServer:
@@ -18,6 +18,7 @@ class NameServer:
         self.lookups = 0
         self._may_end = inf  # So many of the lookups.
         self._changed = Condition()
+        self._threads = set()
         self._real = socket.getaddrinfo
         monkeypatch.setattr(socket, "getaddrinfo", self._look_up)
 
@@ -29,6 +30,10 @@ class NameServer:
             yield
         finally:
             self._let_end(inf)
+
+    def until_unused(self):
+        """Wait for the threads that have asked: none may outlive its test."""
+        until(lambda: not any(each.is_alive() for each in self._threads.copy()))
 
     def let_one_end(self):
         self._let_end(self._may_end + 1)
@@ -42,6 +47,7 @@ class NameServer:
         if host != self.name:
             return self._real(host, *query, **options)
         with self._changed:
+            self._threads.add(current_thread())
             number = self.lookups = self.lookups + 1
             self._changed.wait_for(lambda: number <= self._may_end, 2 * WAIT_S)
         if isinstance(self.answer, int):

@@ -20,8 +20,8 @@ from felixresp.server.failover.peer_checks import Address, PeerChecks, report_fa
 from felixresp.server.failover.relay import Relay
 from felixresp.server.net.client_ports import ClientPorts
 from felixresp.server.tls.certificates import Certificates
+from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.shared import SharedStore
-from felixresp.system.base_loop import BaseLoop
 
 # A variable: after a restart in place, PostgreSQL may not be there to name the peers.
 _PEERS: Final = "FELIXRESP_PEERS"
@@ -52,8 +52,7 @@ class CutOffWatch:
         Thread(target=self._run, name="peers", daemon=True).start()
 
     def _run(self) -> None:
-        with asyncio.Runner(loop_factory=BaseLoop) as runner:
-            runner.run(self._keep_checking())
+        run_with_resolver(self._keep_checking())
 
     async def _keep_checking(self) -> None:
         fault = ""

@@ -23,7 +23,8 @@ from felixresp.config import Settings
 from felixresp.server.net.acceptor import Acceptor, SocketTasks
 from felixresp.server.net.epoll import AVAILABLE, Sockets
 from felixresp.server.net.hosts import hosts
-from felixresp.system.base_loop import BaseLoop, drop_tracebacks
+from felixresp.storage.postgresql.connection.resolver import ResolvingLoop
+from felixresp.system.base_loop import drop_tracebacks
 
 if TYPE_CHECKING:
     from felixresp.commands.context import Client
@@ -52,7 +53,7 @@ async def _without_cycle(operation: Awaitable[_T]) -> _T:
         raise
 
 
-class Loop(BaseLoop):
+class Loop(ResolvingLoop):
     """An event loop that interrupts the epoll loop when a callback is scheduled."""
 
     time = staticmethod(seconds)  # Same as the base class's, with one call less.

@@ -60,25 +60,25 @@ class _Name:
 
     def _look_up(self, first: Future[_Answer]) -> None:
         """Repeat the lookup until it is quick."""
-        while True:
+        is_slow = True
+        while is_slow:
             began_s, latest = seconds(), Future[_Answer]()
             try:
                 latest.set_result(list(socket.getaddrinfo(*self._query)))
             except Exception as error:
                 latest.set_result(copy(error))
             took_s = seconds() - began_s
+            is_slow = took_s >= _SLOW_S
             with self._starting:
-                self._answer = latest if took_s >= _SLOW_S else None
+                self._answer = latest if is_slow else None
             if not first.done():
                 first.set_result(latest.result())
-                if took_s >= _SLOW_S:
+                if is_slow:
                     _LOG.warning(
-                        "the DNS lookup of %s took %.0f s: check the name servers",
+                        "the DNS lookup of %s took %s s: check the name servers",
                         self._query[0],
-                        took_s,
+                        round(took_s),
                     )
-            if took_s < _SLOW_S:
-                return
 
 
 _name_of = lru_cache(_NAMES_MAX)(_Name)
@@ -96,7 +96,7 @@ class ResolvingLoop(BaseLoop):
 
 
 def run_with_resolver(work: Coroutine[Any, Any, _T]) -> _T:
-    """Like ``asyncio.run``, for work that may connect to PostgreSQL."""
+    """Like ``asyncio.run``, for work that connects to a host by its name."""
     with asyncio.Runner(loop_factory=ResolvingLoop) as runner:
         return runner.run(work)
 
@@ -111,6 +111,7 @@ class Attempts:
     def __init__(self) -> None:
         self._last: tuple[_Name, list[AddressInfo]] | None = None  # Of this attempt.
         self._untried: dict[_Name, list[AddressInfo]] = {}  # Of names with a timeout.
+        self._awaited: set[_Name] = set()  # Their lookups have outlasted an attempt.
         self.was_slow = False  # A lookup has taken much of this attempt's time.
 
     def __enter__(self) -> Attempts:
@@ -122,12 +123,15 @@ class Attempts:
 
     async def resolve(self, name: _Name) -> list[AddressInfo]:
         self._last, began_s = None, seconds()
+        waits_again = name in self._awaited
         try:
             addresses = await name.resolve()
         except asyncio.CancelledError:
+            self._awaited.add(name)
             self.was_slow = True
             raise
-        self.was_slow |= seconds() - began_s >= _SLOW_S
+        self._awaited.discard(name)
+        self.was_slow |= waits_again or seconds() - began_s >= _SLOW_S
         self._last = name, addresses
         return addresses
 

@@ -1,8 +1,11 @@
-"""A PostgreSQL that asks for passwords."""
+"""A PostgreSQL that asks for passwords, and a name server."""
 
 import pytest
 
+from felixresp.storage.postgresql.connection import resolver
+from tests.support.name_server import NameServer
 from tests.support.postgresql import Postgres, execute, new_database
+from tests.support.waiting import WAIT_S
 
 
 @pytest.fixture(scope="package")
@@ -34,3 +37,12 @@ class Login:
 def login(guarded, tmp_path):
     with new_database(guarded) as url:
         yield Login(url, tmp_path / "passwords")
+
+
+@pytest.fixture
+def dns(monkeypatch):
+    """No lookup counts as slow, however busy the machine is."""
+    monkeypatch.setattr(resolver, "_SLOW_S", WAIT_S)
+    server = NameServer(monkeypatch)
+    yield server
+    server.until_unused()

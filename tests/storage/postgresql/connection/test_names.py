@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 import pytest
 from redis import Redis
 
-from felixresp.storage.postgresql.connection import connecting, resolver
+from felixresp.storage.postgresql.connection import connecting
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.resolver import (
     ResolvingLoop,
@@ -17,7 +17,6 @@ from felixresp.storage.postgresql.connection.resolver import (
 from tests.shards.nodes import Node
 from tests.support.cycles import no_cycles
 from tests.support.fork_server import FELIXRESP
-from tests.support.name_server import NameServer
 from tests.support.needs import MOUNT_NAMESPACE, needs
 from tests.support.postgresql import Postgres, execute, store_flags
 from tests.support.server_process import HOST, free_port
@@ -26,12 +25,6 @@ from tests.support.waiting import WAIT_S
 pytestmark = pytest.mark.slow
 SILENT, OTHER = "127.0.0.2", "127.0.0.3"
 TIMEOUT_S = 1.0
-
-
-@pytest.fixture
-def dns(monkeypatch):
-    monkeypatch.setattr(resolver, "_SLOW_S", WAIT_S)  # No lookup outlives its test.
-    return NameServer(monkeypatch)
 
 
 @pytest.fixture

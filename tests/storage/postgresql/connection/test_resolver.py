@@ -4,24 +4,19 @@ import asyncio
 import socket
 import subprocess
 import sys
-import threading
 
 import pytest
 
 from felixresp.storage.postgresql.connection import resolver
 from felixresp.storage.postgresql.connection.resolver import run_with_resolver
-from tests.support.name_server import NameServer
 from tests.support.waiting import WAIT_S, until
 
 OLD, NEW = ["192.0.2.1"], ["192.0.2.2"]
 
 
-@pytest.fixture
-def dns(monkeypatch):
-    monkeypatch.setattr(resolver, "_SLOW_S", WAIT_S)
-    server = NameServer(monkeypatch)
-    server.answer = OLD
-    return server
+@pytest.fixture(autouse=True)
+def _first_answer(dns):
+    dns.answer = OLD
 
 
 def look_up(dns, timeout_s=WAIT_S):
@@ -57,7 +52,6 @@ def test_an_old_answer_is_not_used_while_a_lookup_hangs(dns):
 
 def test_slow_lookups_run_back_to_back_until_one_is_quick(dns, monkeypatch, caplog):
     monkeypatch.setattr(resolver, "_SLOW_S", 0)
-    threads = set(threading.enumerate())
 
     with dns.down():
         dns.let_one_end()
@@ -79,7 +73,7 @@ def test_slow_lookups_run_back_to_back_until_one_is_quick(dns, monkeypatch, capl
         monkeypatch.setattr(resolver, "_SLOW_S", WAIT_S)
         dns.answer = NEW
 
-    until(lambda: set(threading.enumerate()) <= threads)
+    dns.until_unused()
     dns.answer = OLD
     assert look_up(dns) == OLD
     (line,) = caplog.messages
