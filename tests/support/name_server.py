@@ -13,10 +13,10 @@ class NameServer:
     """``answer`` is a list of hosts, or the number of a ``socket.gaierror``."""
 
     def __init__(self, monkeypatch):
-        self.name = f"db-{secrets.token_hex(4)}.example"  # Answers outlive a test.
+        self.name = f"db-{secrets.token_hex(4)}.example"  # A process remembers names.
         self.answer = []
         self.lookups = 0
-        self._may_end = inf  # So many of the lookups.
+        self._may_end = inf  # The number of the last lookup that may return.
         self._changed = Condition()
         self._threads = set()
         self._real = socket.getaddrinfo

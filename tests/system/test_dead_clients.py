@@ -7,14 +7,18 @@ import socket
 import sys
 import termios
 from contextlib import ExitStack, suppress
+from pathlib import Path
 
 import pytest
 
 from felixresp.system import dead_clients
 from felixresp.system.dead_clients import DeadClientWatch
 from felixresp.system.descriptors import unsent_bytes
+from tests.server.running import read_to_end
+from tests.shards.network import SWITCH, Network
+from tests.support.needs import needs
 from tests.support.server_process import HOST
-from tests.support.vanishing import vanish
+from tests.support.vanishing import reappear, vanish
 from tests.support.waiting import WAIT_S, Deadline, until
 
 pytestmark = pytest.mark.slow
@@ -119,3 +123,25 @@ def test_closed_sockets_are_forgotten(connect):
     watch = watch_until(close, {closed: KEEPALIVE_S, clock: 2 * KEEPALIVE_S})
 
     assert not watch._watched
+
+
+@needs("network namespaces")
+def test_the_last_reply_outlasts_the_kernels_limit_for_closed_sockets(request):
+    def retransmits_to(client):
+        rows = Path("/proc/thread-self/net/tcp").read_text().splitlines()
+        port = f":{client.getsockname()[1]:04X}"
+        return any(row.split()[2].endswith(port) for row in rows)
+
+    with Network(()) as network, network.on(SWITCH):
+        Path("/proc/sys/net/ipv4/tcp_orphan_retries").write_text("1")
+        connect = request.getfixturevalue("connect")
+        (server, client), (unwatched, control) = connect(), connect()
+        vanish(client), vanish(control)
+        server.send(b"job"), unwatched.send(b"job")
+        watch_until(lambda: has_ended(server), {server: KEEPALIVE_S})
+
+        server.close(), unwatched.close()
+        until(lambda: not retransmits_to(control))
+        reappear(client)
+
+        assert read_to_end(client) == b"job"

@@ -12,7 +12,7 @@ from felixresp.storage.postgresql.connection import backoff
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.io_thread import IOThread
 from felixresp.storage.postgresql.connection.link import Links
-from felixresp.system.base_loop import BaseLoop
+from felixresp.storage.postgresql.connection.resolver import ResolvingLoop
 from tests.support.cycles import no_cycles
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess
@@ -38,7 +38,10 @@ def test_a_refused_connection_leaves_no_cycle():
             await address.connect(WAIT_S, {})
         address.backoff.reset()
 
-    with socket.socket() as closed, asyncio.Runner(loop_factory=BaseLoop) as runner:
+    with (
+        socket.socket() as closed,
+        asyncio.Runner(loop_factory=ResolvingLoop) as runner,
+    ):
         closed.bind((HOST, 0))
         address = Address(f"postgresql://ann@{HOST}:{closed.getsockname()[1]}/jobs")
         runner.run(connect())  # Imports leave cycles.
@@ -57,7 +60,7 @@ def assert_no_cycle(url, job, error=()):
         await asyncio.sleep(0)  # Its socket closes then.
 
     links = Links(Address(url))
-    with asyncio.Runner(loop_factory=BaseLoop) as runner:
+    with asyncio.Runner(loop_factory=ResolvingLoop) as runner:
         runner.run(run())  # Imports leave cycles.
         with no_cycles():
             runner.run(run())

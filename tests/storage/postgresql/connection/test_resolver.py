@@ -92,3 +92,19 @@ async def main():
 run_with_resolver(main())
 """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=WAIT_S)
+
+
+def test_an_answer_just_before_a_timeout_earns_another_attempt(dns):
+    async def attempt_twice():
+        loop = asyncio.get_running_loop()
+        with resolver.Attempts() as attempts:
+            with dns.down(), pytest.raises(TimeoutError):
+                async with asyncio.timeout(0.01):
+                    await loop.getaddrinfo(dns.name, 5432, type=socket.SOCK_STREAM)
+            may_succeed = [attempts.note_timeout()]
+            for _ in range(2):
+                await loop.getaddrinfo(dns.name, 5432, type=socket.SOCK_STREAM)
+                may_succeed.append(attempts.note_timeout())
+        return may_succeed
+
+    assert run_with_resolver(attempt_twice()) == [True, True, False]
