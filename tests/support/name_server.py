@@ -33,7 +33,8 @@ class NameServer:
 
     def until_unused(self):
         """Wait for the threads that have asked: none may outlive its test."""
-        until(lambda: not any(each.is_alive() for each in self._threads.copy()))
+        others = self._threads - {current_thread()}
+        until(lambda: not any(each.is_alive() for each in others))
 
     def let_one_end(self):
         self._let_end(self._may_end + 1)

@@ -53,20 +53,27 @@ class _Name:
             if self._answer is None:
                 first: Future[_Answer] = Future()
                 first.set_running_or_notify_cancel()  # No waiter can cancel it now.
-                # An executor's thread would delay the exit of the process.
-                Thread(target=self._look_up, args=(first,), daemon=True).start()
+                try:
+                    # An executor's thread would delay the exit of the process.
+                    Thread(target=self._look_up, args=(first,), daemon=True).start()
+                except RuntimeError:  # At the limit of threads: block, but connect.
+                    first.set_result(self._ask())
+                    return first
                 self._answer = first
             return self._answer
+
+    def _ask(self) -> _Answer:
+        try:
+            return list(socket.getaddrinfo(*self._query))
+        except Exception as error:
+            return copy(error)
 
     def _look_up(self, first: Future[_Answer]) -> None:
         """Repeat the lookup until it is quick."""
         is_slow = True
         while is_slow:
             began_s, latest = seconds(), Future[_Answer]()
-            try:
-                latest.set_result(list(socket.getaddrinfo(*self._query)))
-            except Exception as error:
-                latest.set_result(copy(error))
+            latest.set_result(self._ask())
             took_s = seconds() - began_s
             is_slow = took_s >= _SLOW_S
             with self._starting:
@@ -110,6 +117,7 @@ class Attempts:
 
     def __init__(self) -> None:
         self._last: tuple[_Name, list[AddressInfo]] | None = None  # Of this attempt.
+        self._resolved: set[_Name] = set()
         self._untried: dict[_Name, list[AddressInfo]] = {}  # Of names with a timeout.
         self._awaited: set[_Name] = set()  # Their lookups have outlasted an attempt.
         self.was_slow = False  # A lookup has taken much of this attempt's time.
@@ -133,6 +141,7 @@ class Attempts:
         self._awaited.discard(name)
         self.was_slow |= waits_again or seconds() - began_s >= _SLOW_S
         self._last = name, addresses
+        self._resolved.add(name)
         return addresses
 
     def note_timeout(self) -> bool:
@@ -147,6 +156,6 @@ class Attempts:
         return was_slow or any(self._untried.values())
 
     def restore_order(self) -> None:
-        """The address that answered is of no use, so a silent one may be better."""
-        if self._last is not None:
-            self._last[0].silent = []
+        """The addresses that answered are of no use, so a silent one may be better."""
+        for name in self._resolved:
+            name.silent = []

@@ -103,6 +103,20 @@ def test_a_standby_does_not_replace_a_primary_that_was_silent(dns, listen, optio
         assert count_connections(silent) == 2
 
 
+def test_a_failure_restores_the_order_of_every_name(dns, listen):
+    with Postgres() as primary, primary.standby("second") as standby:
+        dns.answer = [OTHER, HOST]
+        silent = listen(OTHER, standby.port)
+        hosts = f"localhost:{standby.port},{dns.name}"  # A timeout swaps them.
+        url = standby.url.replace(HOST, hosts) + "?target_session_attrs=read-write"
+
+        for _ in range(3):
+            with pytest.raises(connecting.PG_ERRORS):
+                reach_once(url)
+
+        assert count_connections(silent) == 3
+
+
 @pytest.mark.parametrize(("count", "tried"), [(1, [1]), (2, [1, 1]), (4, [1, 1, 1, 0])])
 def test_a_call_tries_each_address_once(dns, listen, monkeypatch, count, tried):
     monkeypatch.setattr(connecting, "_EXTRA_TRIES_MAX", 2)

@@ -4,6 +4,7 @@ import asyncio
 import socket
 import subprocess
 import sys
+from threading import Thread
 
 import pytest
 
@@ -108,3 +109,15 @@ def test_an_answer_just_before_a_timeout_earns_another_attempt(dns):
         return may_succeed
 
     assert run_with_resolver(attempt_twice()) == [True, True, False]
+
+
+def test_a_name_is_looked_up_at_the_limit_of_threads(dns, monkeypatch):
+    def refuse(_thread):
+        msg = "can't start new thread"
+        raise RuntimeError(msg)
+
+    monkeypatch.setattr(Thread, "start", refuse)
+
+    assert look_up(dns) == OLD
+    dns.answer = NEW
+    assert look_up(dns) == NEW
