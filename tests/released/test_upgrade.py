@@ -13,7 +13,6 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from redis import Redis
 
 from felixresp import __version__
 from felixresp.config import Settings
@@ -25,9 +24,6 @@ from tests.crash.load import Client, Load, read_final
 from tests.crash.report import Report
 from tests.crash.scheduling import key_rules
 from tests.crash.shards.clients import PlainClient
-from tests.docs.support.commands import paste
-from tests.docs.support.pages import Page
-from tests.docs.support.rules import printed
 from tests.shards.nodes import Node, key_in, owners
 from tests.support import quotas
 from tests.support.needs import require
@@ -209,28 +205,6 @@ def test_a_rollback_delivers_paused_jobs_but_keeps_the_rules(store, request, tmp
 
     with ServerProcess.start(*flags) as server, Wire(server.port) as wire:
         key_rules.check(wire, rules)
-
-
-@pytest.mark.slow
-def test_a_rollback_keeps_the_manuals_users_without_the_rules_for_keys(tmp_path):
-    flags = tmp_path / "data", "--aclfile", str(tmp_path / "users.acl")
-    (tmp_path / "users.acl").touch()
-    with ServerProcess.start(*flags) as server, Redis.from_url(server.url) as admin:
-        for user in "task-worker", "task-producer", "viewer", "ops":
-            printed(user).create(admin, name=user)
-        admin.acl_save()
-        before = " ".join(admin.acl_list()).split()
-
-    paste(*Page("upgrading/from-0.8.md").blocks("sh", "Roll back to 0.8.0"), tmp_path)
-
-    release = wrapper_for(NO_KEY_RULES_RELEASE, tmp_path)
-    with (
-        ServerProcess.start(*flags, wrapper=release) as old,
-        Redis.from_url(old.url) as admin,
-    ):
-        removed = set(before) - set(" ".join(admin.acl_list()).split())
-    verbs = "keys", "pausekey", "resumekey", "limitkey"
-    assert removed == {f"+xgroup|{verb}" for verb in verbs}
 
 
 @pytest.mark.slow

@@ -77,7 +77,7 @@ def variables(port: int = 0) -> dict[str, str]:
 def paste(code: str, directory: Path, port: int = 0, shell: str = "bash") -> str:
     """What it prints. The local server has that port, and no command may fail."""
     require(shell)
-    code = re.sub(r"\bredis-cli (-p \d+ )?", f"redis-cli -e -p {port} ", code)
+    code = re.sub(r"\bredis-cli(?!\S)( -p \d+)?", f"redis-cli -e -p {port}", code)
     done = subprocess.run(
         [shell, "-ec", _PROGRAMS + local(code, url_of(port))],
         cwd=directory,
