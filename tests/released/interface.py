@@ -21,6 +21,7 @@ import redis
 from felixresp import pytest_plugin, tasks
 from felixresp.worker import Worker
 from tests.cli.calls import Calls
+from tests.support import fork_server
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.wire import REPLY_TIMEOUT_S
 from tests.tools.web.process import pages
@@ -32,11 +33,12 @@ _TOOLS = (
     *("jobs cancel", "jobs enqueue", "jobs list", "jobs run", "jobs show", "pause"),
     *("resume", "shards grow", "shards list", "worker"),
     *("cron list", "cron run", "find", "jobs dead-letter", "jobs summary", "tasks"),
-    *("jobs retry", "repair", "test", "workers"),
+    *("jobs retry", "keys", "repair", "test", "workers"),
 )
 _ROUTES = (
     *("", "live", "metrics", "sign-in", "workers", "cron", "tasks", "search?text=a"),
     *("queue?key=s", "jobs?key=s", "dead?key=s&group=g", "enqueue?key=s"),
+    "keys?key=keyed&group=g",
 )
 _TASK_OPTIONS = {
     "backoff": [1],
@@ -52,8 +54,8 @@ _TASK_OPTIONS = {
 _REFERENCE = {
     "celery": "configure",
     "pytest_plugin": "Clock.advance",
-    "tasks": "App Backoff Backoff.__call__ Job Retry Task TaskContext"
-    " current_job outbox_sql",
+    "tasks": "App Backoff Backoff.__call__ Job Key KeyStatus Retry Task"
+    " TaskContext current_job outbox_sql",
     "tasks.django.backend": "FelixrespBackend Task",
     "tasks.opentelemetry": "instrument",
     "tasks.sentry": "instrument",
@@ -90,6 +92,8 @@ def interface(directory: Path) -> set[str]:
             *_keys("json workers", call.json("workers")),
             *_json_of_tasks(client, call),
             *_mode_redis(client, call),
+            *_ordering_keys(client, call),
+            *_variables_for_tests(call),
             *_web(server),
             *_task_options(),
             *_python(),
@@ -150,6 +154,32 @@ def _mode_redis(client: redis.Redis, call: Calls) -> Iterator[str]:
     told = ask("XGROUP DESCRIBE moving g")
     for name in (*told, *(f"measured.{name}" for name in told["measured"])):
         yield f"reply xgroup|describe {name}"
+
+
+def _ordering_keys(client: redis.Redis, call: Calls) -> Iterator[str]:
+    ask = client.execute_command
+    ask("XADD keyed 1-0 key ann")
+    ask("XGROUP CREATE keyed g 0")
+    ask("XGROUP CONFIG SET keyed g key-field key")
+    for name, command in (
+        ("pause-key", "pause keyed --key bob --yes"),
+        ("resume-key", "resume keyed --key bob --yes"),
+        ("pause-key", "pause keyed --key ann --for 1h --yes"),
+        ("keys", "keys keyed"),
+        ("queues", "queues"),
+    ):
+        yield from _keys(f"json {name}", _json_lines(call, *command.split()))
+    told = ask("XGROUP KEYS keyed g")
+    for name in (*told, *(f"rows.{name}" for name in told["rows"][0])):
+        yield f"reply xgroup|keys {name}"
+
+
+def _variables_for_tests(call: Calls) -> Iterator[str]:
+    """The variables in which `felixresp test` passes on its server's URL."""
+    others = {k: v for k, v in call.environment.items() if "redis://" not in v}
+    printed = fork_server.run("test", "env", env=others).stdout
+    for name in re.findall(r"^(\w+)=redis://", printed, re.M):
+        yield f"tool test sets {name}"
 
 
 def _keys(place: str, value: Any) -> Iterator[str]:

@@ -265,3 +265,16 @@ def starter() -> None:
     started = job.step("start", label.enqueue, 7)
     job.wait_for("go", bool, timeout=YEAR)
     note(f"starter ends with {started.result(timeout=YEAR.total_seconds())}")
+
+
+# --- Since 0.9.0.
+
+
+@app.task(queue="hooks")
+def hook(customer: str, n: int) -> None:
+    """Two jobs wait behind the paused key `ann`. The job of `bob` has run."""
+    note(f"hook {n} of {customer}")
+
+
+def send_hook(customer: str, n: int):
+    return hook.using(key=customer).enqueue(customer, n)

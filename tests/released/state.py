@@ -108,6 +108,8 @@ def _shared_nodes(wire: Wire, key: str) -> Iterator[str]:
 
 
 def _key_rules(wire: Wire, key: str) -> Iterator[str]:
+    for setting in ("late-ms", "failing-ms"):
+        yield from ask(wire, f"XGROUP CONFIG GET {key} g {setting}", f"{key} has")
     yield f"{key} delivers {_poll(wire, key)}"
     yield from ask(wire, f"XGROUP KEYS {key} g", key)
     wire.call("XGROUP", "CONFIG", "RESET", key, "g", "key-rules")

@@ -14,10 +14,11 @@ from pathlib import Path
 
 import pytest
 
+from felixresp.tasks import KeyStatus
 from tests.celery.running import ALONE
 from tests.cli.calls import Calls
 from tests.released.versions import numbers
-from tests.support.server_process import ServerProcess, environment
+from tests.support.server_process import START_TIMEOUT_S, ServerProcess, environment
 from tests.support.sweeps import long_after
 from tests.support.waiting import until
 
@@ -36,6 +37,7 @@ BEGUN = {
     ],
     "0.7.0": ["order 1 pays", "order 2 pays"],
     "0.8.0": ["limited waits in 1"],
+    "0.9.0": ["hook 1 of bob"],
 }
 FINISHED = {
     "0.4.0": ["approved by ann", "celery waited", "mail to bob", "total 30"],
@@ -49,13 +51,14 @@ FINISHED = {
     ],
     "0.7.0": ["order 2 ends"],
     "0.8.0": ["limited ends in 1", "label 7", "starter ends with label-7"],
+    "0.9.0": ["hook 2 of bob", "hook 1 of ann", "hook 2 of ann"],
 }
 SUSPENDED = (
     *("saga", "parallel", "parent", "joined"),
     *("patient", "again", "detour", "order", "starter"),
 )
 STATUSES = {
-    **dict.fromkeys((*SUSPENDED, "advised", "limited"), "SUCCESSFUL"),
+    **dict.fromkeys((*SUSPENDED, "advised", "limited", "hook"), "SUCCESSFUL"),
     "hang": "CANCELLED",
     "code": "FAILED",
 }
@@ -82,6 +85,18 @@ def running(directory: Path, module: str, *words: str):
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
+
+
+def check_that_the_pause_holds_until_the_resume(shop, notes: Path) -> None:
+    shop["send_hook"]("bob", 2).result(timeout=START_TIMEOUT_S)
+    paused = shop["app"].key("hooks", "ann")
+    assert paused.status() == KeyStatus(is_paused=True, waiting=2)
+
+    paused.resume()
+
+    until(lambda: "hook 2 of ann" in notes.read_text())
+    sent = [line for line in notes.read_text().splitlines() if line.endswith("of ann")]
+    assert sent == ["hook 1 of ann", "hook 2 of ann"]
 
 
 @pytest.mark.slow
@@ -128,6 +143,8 @@ def test_unfinished_jobs_finish_and_no_step_runs_twice(archive, tmp_path, monkey
             running(tmp_path, "felixresp", "worker", "shop:app"),
             running(tmp_path, "celery", "-Acelery_shop", "worker", "-Psolo", *ALONE),
         ):
+            if "hook" in ids:
+                check_that_the_pause_holds_until_the_resume(shop, tmp_path / "notes")
             until(lambda: set(finished) <= set(notes()))
             if "advised" in ids:  # Its result from before the redrive is finished too.
                 until(lambda: job("advised").status.name != "FAILED")

@@ -16,6 +16,7 @@ YEAR_MS = 365 * 86_400_000
 DECADE_MS = 10 * YEAR_MS
 _IN_2100_MS = 4_102_444_800_000
 _LASTING = f"max-visibility-ms {DECADE_MS} consumer-expiry-ms {DECADE_MS}"
+_RULES_FOR_KEYS = "+xgroup|keys +xgroup|pausekey +xgroup|resumekey +xgroup|limitkey"
 _LIBRARY = """#!lua name=lists
 redis.register_function('length', function(keys)
     return redis.call('LLEN', keys[1])
@@ -28,6 +29,7 @@ def fill(wire: Wire, url: str) -> None:
     _jobs(wire)
     _strings(wire)
     _do(wire, "ACL SETUSER worker on >secret ~jobs +@consume group:jobs/lease")
+    _do(wire, f"ACL SETUSER shop on >secret ~mail +xadd {_RULES_FOR_KEYS}")
     _endings(wire, "saved")
     _leases(wire, "saved")
     _once_and_history(wire, "saved")
@@ -264,9 +266,10 @@ def _once_and_history(wire: Wire, part: str) -> None:
 
 
 def _key_rules(wire: Wire, part: str) -> None:
-    """A paused key, a timed pause, and a key with limits of its own."""
+    """A paused key, a timed pause, and a key with limits of its own, each with jobs.
+    Their group also has `late-ms` and `failing-ms`."""
     key, binary = f"{part}-rules", b"paused: \x00\xff" * 4
-    _group(wire, key, "key-field key")
+    _group(wire, key, "key-field key late-ms 7200000 failing-ms 900000")
     _do(wire, f"XGROUP CONFIG SET {key} g key-rate", "1 86400000")
     _do(wire, f"XGROUP PAUSEKEY {key} g", binary)
     _do(wire, f"XGROUP PAUSEKEY {key} g timed FOR {3 * DECADE_MS}")

@@ -16,7 +16,7 @@ from typing import Any
 from unittest.mock import patch
 
 from felixresp import __version__
-from felixresp.tasks import outbox_sql
+from felixresp.tasks import KeyStatus, outbox_sql
 from tests.cli.calls import Calls
 from tests.released.record.directories import SMALL_JOURNAL, new_directory, pack
 from tests.released.test_unfinished import (
@@ -50,6 +50,7 @@ def write_unfinished(archive: Path) -> None:
             _wait_until_suspended(jobs, wire, server.url)
             until(lambda: shop["advised"].get_result(jobs["advised"].id).is_finished)
             until(lambda: succeeded_orders(server.url))
+            until(lambda: shop["app"].key("hooks", "bob").status() == KeyStatus())
             begun = sorted(up_to(__version__, BEGUN))
             until(
                 lambda: sorted((directory / "notes").read_text().splitlines()) == begun
@@ -82,6 +83,10 @@ def _enqueue(shop: dict[str, Any], directory: Path) -> dict[str, Any]:
     jobs["order"] = shop["order_once"](2)
     jobs["hang"] = shop["hang"].using(key="k").enqueue(1)
     shop["hang"].using(key="k").enqueue(2)
+    shop["app"].key("hooks", "ann").pause()
+    shop["send_hook"]("ann", 1)
+    jobs["hook"] = shop["send_hook"]("ann", 2)
+    shop["send_hook"]("bob", 1)
     return jobs
 
 
@@ -97,7 +102,7 @@ def _wait_until_suspended(jobs: dict[str, Any], wire: Wire, url: str) -> None:
 @contextmanager
 def _worker(directory: Path) -> Iterator[None]:
     """Runs a worker, and kills it. Its log shows only on an error."""
-    command = *FELIXRESP, "worker", "shop:app", "--queues", "default"
+    command = *FELIXRESP, "worker", "shop:app", "--queues", "default,hooks"
     log = new_directory() / "log"
     with (
         log.open("w") as file,
