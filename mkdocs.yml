@@ -110,6 +110,7 @@ nav:
       - operate/scaling-out.md
       - operate/kubernetes.md
       - Upgrading from:
+          - upgrading/from-0.9.md
           - upgrading/from-0.8.md
           - upgrading/from-0.7.md
           - upgrading/from-0.6.md
