@@ -317,7 +317,8 @@ def _allow(
         selector.allowed.difference_update(names)
     for name in names:
         selector.first_args.pop(name, None)
-    # XJOB does not count: rules from before it existed keep their meaning.
+    # XJOB does not count, and neither may a command that is added to @manage later:
+    # rules keep their meaning in an upgrade, and grant no more after a rollback.
     selector.manages = all(
         name in selector.allowed or name.startswith(b"xjob")
         for name in catalog.by_category[b"manage"]

@@ -213,7 +213,7 @@ def test_what_this_release_does_not_know_is_left_to_one_that_does(
     newer: dict[bytes, SharedSettings | None] = {
         b"colour": SharedSettings(b"red", b"blue"),
         b"timeout": SharedSettings(b"0", b"never"),
-        b"user worker": SharedSettings(b"", b"user worker on +paint"),
+        b"user worker": SharedSettings(b"", b"user worker on colour=red +paint"),
     }
     harness.store.save_settings(newer)
     settings, users = begin(harness)

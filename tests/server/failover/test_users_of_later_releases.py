@@ -1,0 +1,120 @@
+"""After a rollback, PostgreSQL has users with rules for commands that are unknown."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+from felixresp.commands.table import COMMANDS
+from felixresp.commands.users.user import digest
+from felixresp.commands.users.users import Users
+from felixresp.config import Settings
+from felixresp.server.failover.shared_settings import load_shared_settings
+from felixresp.storage.shared import SharedSettings
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHarness
+from tests.support.postgresql import store_flags
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Refused, Wire
+
+SHOP = b"user shop"
+
+
+def line(password: bytes, rules: bytes, name: bytes = SHOP) -> bytes:
+    start = b"%b on sanitize-payload #%b ~mail resetchannels" % (name, digest(password))
+    return b"%b %b" % (start, rules)
+
+
+@pytest.fixture
+def harness(database: str) -> Iterator[PostgresHarness]:
+    with closing(PostgresHarness(database, small())) as harness:
+        harness.open()
+        yield harness
+
+
+def begin(harness: PostgresHarness, acl_file: bytes = b"") -> Users:
+    settings = Settings()
+    users = Users(COMMANDS, settings)
+    users.load(acl_file, b"")
+    load_shared_settings(harness.store, settings, users)
+    return users
+
+
+def test_the_user_keeps_its_other_rules_and_its_stored_value(harness, capsys):
+    stored = SharedSettings(b"", line(b"pw", b"+@all -@later +xadd +xgroup|later"))
+    harness.store.save_settings({SHOP: stored})
+
+    users = begin(harness)
+    users.change(b"other", [b"on"])
+    users.load(users.dump(), b"")  # As a shard does after each change of any user.
+
+    assert bytes(users.get(b"shop")) == line(b"pw", b"-@all +xadd")
+    assert harness.store.load_settings()[SHOP] == stored
+    assert capsys.readouterr().err.endswith(
+        "user shop: the rules that this release does not know are left out:"
+        " -@later (applied as -@all), +xgroup|later\n"
+    )
+
+
+def test_a_change_of_the_user_is_stored(harness):
+    harness.store.save_settings(
+        {SHOP: SharedSettings(b"", line(b"pw", b"-@all +later"))}
+    )
+
+    begin(harness).change(b"shop", [b"+get"])
+
+    assert bytes(begin(harness).get(b"shop")) == line(b"pw", b"-@all +get")
+
+
+def test_the_default_user_keeps_its_password(harness):
+    name = b"user default"
+    started = bytes(begin(harness).default)
+    stored = SharedSettings(started, line(b"pw", b"+@all -later", name))
+    harness.store.save_settings({name: stored})
+
+    default = begin(harness).default
+
+    assert default.accepts(b"pw")
+    assert not default.open
+
+
+def test_taking_unknown_rules_out_of_the_file_brings_no_old_password_back(harness):
+    rules = b"-@all +xadd +later"
+    stored = SharedSettings(line(b"old", rules), line(b"new", rules))
+    harness.store.save_settings({SHOP: stored})
+
+    users = begin(harness, line(b"old", b"-@all +xadd"))
+
+    assert bytes(users.get(b"shop")) == line(b"new", b"-@all +xadd")
+    assert harness.store.load_settings()[SHOP] == stored
+
+
+def test_any_other_edit_of_the_file_wins_and_leaves_the_stored_value(harness):
+    rules = b"-@all +xadd +later"
+    stored = SharedSettings(line(b"old", rules), line(b"new", rules))
+    harness.store.save_settings({SHOP: stored})
+
+    users = begin(harness, line(b"edited", b"-@all +xadd"))
+
+    assert bytes(users.get(b"shop")) == line(b"edited", b"-@all +xadd")
+    assert harness.store.load_settings()[SHOP] == stored
+
+
+@pytest.mark.slow
+def test_the_user_signs_in_and_works(database, tmp_path):
+    stored = SharedSettings(b"", line(b"pw", b"-@all +xadd +xgroup|later"))
+    with closing(PostgresHarness(database, small())) as harness:
+        harness.open()
+        harness.store.save_settings({SHOP: stored})
+
+    with (
+        ServerProcess.start(tmp_path, *store_flags(database)) as server,
+        Wire(server.port) as wire,
+    ):
+        wire.call("AUTH", "shop", "pw")
+
+        assert wire.call("XADD", "mail", "1-0", "to", "ann") == b"1-0"
+        with pytest.raises(Refused, match="no permissions"):
+            wire.call("XLEN", "mail")
