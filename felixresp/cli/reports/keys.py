@@ -76,8 +76,12 @@ def parser() -> ArgumentParser:
     return command
 
 
+def parse(argv: Sequence[str]) -> Namespace:
+    return parse_with_server(parser(), argv)
+
+
 def run(argv: Sequence[str]) -> int:
-    return perform(_run, parse_with_server(parser(), argv))
+    return perform(_run, parse(argv))
 
 
 def _run(server: Client, args: Namespace) -> int:

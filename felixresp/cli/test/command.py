@@ -8,7 +8,6 @@ import signal
 from collections.abc import Sequence
 from contextlib import closing
 
-from felixresp.cli import main
 from felixresp.cli.failures import Parser, warn
 from felixresp.cli.temporary_server import TEST_FLAGS, DidNotStart, TemporaryServer
 from felixresp.system.support import require_posix
@@ -42,16 +41,20 @@ def parser() -> argparse.ArgumentParser:
     return result
 
 
-def run(argv: Sequence[str]) -> int:
+def parse(argv: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
+    """Return the server's flags and the command. Exits on a usage error or --help."""
     flags, command = split_arguments(argv)
     if {"-h", "--help"} & set(flags):
         parser().print_help()
-        return 0
+        parser().exit()
     if not command:
-        if os.path.isfile("test"):  # A settings file, as in: felixresp FILE --FLAG.
-            return main([os.path.join(os.curdir, "test"), *argv])
         where = "after the server's flags and --" if flags else "to run"
         parser().error(f"name the command {where}")
+    return flags, command
+
+
+def run(argv: Sequence[str]) -> int:
+    flags, command = parse(argv)
     require_posix("the server")
     try:
         status = _run_beside_server(flags, command)
