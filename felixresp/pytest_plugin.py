@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from felixresp.testing.control import Control
 
 _TIMEOUT_S = 60
-_NO_LIBRARY = f"felixresp_client needs redis-py: {install_hint('tools')}"
 _NO_SERVER = (
     "felixresp's server needs Linux or macOS; on Windows, run the tests in WSL, or"
     " override the fixture felixresp_server with the URL of a server for tests only"
@@ -171,7 +170,8 @@ def felixresp_client(felixresp_url: str) -> Iterator[redis.Redis]:
         with standard_library_first():
             import redis  # noqa: PLC0415
     except ModuleNotFoundError:
-        pytest.fail(_NO_LIBRARY, pytrace=False)
+        reason = f"felixresp_client needs redis-py: {install_hint('tools')}"
+        pytest.fail(reason, pytrace=False)
     with redis.Redis.from_url(felixresp_url, decode_responses=True) as client:
         yield client
 

@@ -22,7 +22,6 @@ Save the script where your shell looks for completions, then open a new shell:
   felixresp completion zsh > ~/.zfunc/_felixresp       any directory in your fpath
   felixresp completion fish > ~/.config/fish/completions/felixresp.fish
 """
-_NO_LIBRARY = f"felixresp: this needs shtab: {install_hint('tools')}"
 
 
 def parser() -> ArgumentParser:
@@ -41,7 +40,7 @@ def run(argv: Sequence[str]) -> int:
     try:
         import shtab  # noqa: PLC0415  # An optional dependency.
     except ImportError:
-        print(_NO_LIBRARY, file=sys.stderr)
+        print(f"felixresp: this needs shtab: {install_hint('tools')}", file=sys.stderr)
         return 1
     print(shtab.complete(whole_parser(), args.shell))
     return 0

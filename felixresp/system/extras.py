@@ -1,6 +1,53 @@
 """What to tell a user who lacks an optional dependency."""
 
+from __future__ import annotations
+
+import shlex
+import site
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+
 
 def install_hint(extra: str) -> str:
-    """felixresp is not on PyPI, so an extra is installed from its source."""
-    return f"pip install '.[{extra}]' in felixresp's checkout"
+    """Return the command that adds the extra to the running Python."""
+    # pip keeps an installed felixresp, with its compiled core, and adds what it lacks.
+    if _metadata_folder():
+        return install_command(f"felixresp[{extra}]")
+
+    # Here pip would look for the name on PyPI, where it is not ours.
+    return f"{install_command(f'.[{extra}]')} in felixresp's checkout"
+
+
+def install_command(requirement: str) -> str:
+    """Return the shell command that installs into the running Python."""
+    python = _quoted(sys.executable)
+    if _is_installed_by_uv() and not find_spec("pip"):
+        return f"uv pip install --python {python} {_quoted(requirement)}"
+    return f"{python} -m pip install {_quoted(requirement)}"
+
+
+def _metadata_folder() -> Path | None:
+    """Find felixresp where pip would. The rest of ``sys.path`` does not count: it may
+    have a checkout, or a folder that only this program has added."""
+    folders = site.getsitepackages()
+    if site.ENABLE_USER_SITE:
+        folders.append(site.getusersitepackages())
+
+    for folder in folders:
+        for metadata in Path(folder).glob("felixresp-*.dist-info/METADATA"):
+            return metadata.parent
+    return None
+
+
+def _is_installed_by_uv() -> bool:
+    folder = _metadata_folder()
+    if folder is None or not (folder / "INSTALLER").is_file():
+        return False
+    return (folder / "INSTALLER").read_bytes().strip() == b"uv"
+
+
+def _quoted(word: str) -> str:
+    if sys.platform == "win32":  # cmd.exe knows no single quotes.
+        return f'"{word}"' if " " in word or "[" in word else word
+    return shlex.quote(word)

@@ -10,6 +10,7 @@ import pytest
 from felixresp.cli import completion
 from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.config import SETTINGS
+from felixresp.system.extras import install_hint
 from tests.support import fork_server
 from tests.support.needs import require
 
@@ -61,7 +62,7 @@ def test_without_the_library_it_says_what_to_install(
     assert completion.run(["zsh"]) == 1
 
     assert capsys.readouterr().err == (
-        "felixresp: this needs shtab: pip install '.[tools]' in felixresp's checkout\n"
+        f"felixresp: this needs shtab: {install_hint('tools')}\n"
     )
 
 

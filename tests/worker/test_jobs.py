@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 import redis
 
+from felixresp.system.extras import install_hint
 from felixresp.worker import Job, Worker
 from tests.support.repository import DOCS
 from tests.support.server_process import ServerProcess
@@ -259,4 +260,4 @@ def test_a_missing_library_is_named() -> None:
         env=os.environ,
     )
 
-    assert "pip install '.[tools]'" in done.stderr.splitlines()[-1]
+    assert install_hint("tools") in done.stderr.splitlines()[-1]
