@@ -9,4 +9,7 @@ is impossible. This package is not installed. A build runs in the checkout's roo
 3. Unless cache.py has the libraries, compiler.py makes them: generate.py writes the C,
    and the commands of toolchain.py compile it, as many at once as machine.py allows.
 4. install.py puts all libraries into the package, or else one of reasons.py.
+
+publish.py publishes a release: release_files.py builds and checks its files, and
+index_page.py writes its description.
 """

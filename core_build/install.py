@@ -13,10 +13,13 @@ from core_build.compiler import compile_core
 from core_build.reasons import BuildFailed, Reason
 
 REASON_FILE = Path("felixresp/no_core.txt")  # felixresp/build_info.py reads it.
+PLAIN_WHEEL_VARIABLE = "FELIX_PLAIN_WHEEL"  # Set for the wheel that is published.
 
 
 def reason_to_skip() -> Reason | None:
     """Say why no compilation is tried, if so."""
+    if os.environ.get(PLAIN_WHEEL_VARIABLE):
+        return reasons.PLAIN_WHEEL
     if sys.platform != "linux" or sys.implementation.name != "cpython":
         return reasons.WRONG_PLATFORM
     if _wanted_core() == "python":

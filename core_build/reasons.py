@@ -27,6 +27,10 @@ class BuildFailed(Exception):
 
 
 NOT_WANTED = Reason("it was installed with FELIX_CORE=python", _REINSTALL)
+PLAIN_WHEEL = Reason(
+    "this is the plain wheel, which pip takes where no compiled wheel fits",
+    "run FELIX_CORE=compiled pip install . in felixresp's checkout, on Linux",
+)
 WRONG_PLATFORM = Reason(
     "the compiled core needs Linux and CPython", "run the server in a container"
 )

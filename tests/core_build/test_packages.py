@@ -13,7 +13,7 @@ import pytest
 from tests.core_build.checkout import LIBRARIES
 from tests.support.repository import ROOT
 
-PACKAGING = "MANIFEST.in", "README.md", "pyproject.toml", "setup.cfg", "setup.py"
+PACKAGING = "MANIFEST.in", "pyproject.toml", "setup.cfg", "setup.py"
 
 
 def pack(kind: str, source: str = ".") -> Path:

@@ -56,6 +56,8 @@ def test_a_skipped_build_says_why(checkout, monkeypatch):
     assert "installed with FELIX_CORE=python" in explanation()
     monkeypatch.setattr(sys, "platform", "darwin")
     assert "needs Linux" in explanation()
+    monkeypatch.setenv("FELIX_PLAIN_WHEEL", "1")
+    assert "this is the plain wheel" in explanation()
 
 
 def test_a_typo_in_felix_core_is_refused(checkout, monkeypatch):

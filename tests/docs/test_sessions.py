@@ -13,6 +13,7 @@ from tests.docs.support.sessions import Session, Stage, Step, sessions
 from tests.docs.support.shell import Shell
 from tests.docs.support.terminal import Terminal
 from tests.support.needs import needs
+from tests.support.repository import ROOT
 from tests.support.server_process import ServerProcess
 
 pytestmark = pytest.mark.slow(everywhere=True)
@@ -30,7 +31,7 @@ SESSIONS = [
         id=f"{document.stem}: {session.heading}",
         marks=[pytest.mark.slow] if _starts_python(session) else [],
     )
-    for document in DOCUMENTS
+    for document in (*DOCUMENTS, ROOT / "core_build" / "index_page.md")
     for session in sessions(document.read_text())
 ]
 
