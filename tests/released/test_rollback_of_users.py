@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 
 import pytest
 from redis import Redis
@@ -78,19 +79,29 @@ def test_users_in_postgresql(old, database, tmp_path):
 
 
 @needs("redis-cli")
-def test_users_of_a_file_that_were_changed_in_postgresql(old, database, tmp_path):
-    file = tmp_path / "users.acl"
-    file.write_text("user printed on >first ~mail +ping +xgroup|keys\n")
-    flags = tmp_path, "--aclfile", str(file), *store_flags(database)
-    with ServerProcess.start(*flags) as server, Redis.from_url(server.url) as admin:
+@pytest.mark.parametrize("save", ["ACL SAVE", "CONFIG REWRITE"])
+def test_users_of_a_file_that_were_changed_in_postgresql(save, old, database, tmp_path):
+    file = tmp_path / "users"
+    file.write_text(
+        "user printed on >first ~mail +ping +xgroup|keys\n"
+        "user deleted on >first ~mail +ping +xgroup|keys\n"
+    )
+    start = partial(ServerProcess.start, tmp_path, *store_flags(database))
+    if save == "ACL SAVE":
+        start = partial(start, "--aclfile", str(file))
+    else:
+        start = partial(start, file=file)
+
+    with start() as server, Redis.from_url(server.url) as admin:
         create_users(admin)
+        admin.acl_deluser("deleted")
         expected = users_without_key_rules(admin)
 
-        paste(FOR_POSTGRESQL, tmp_path, server.port)
-        admin.acl_save()
+        assert paste(FOR_POSTGRESQL, tmp_path, server.port).split() == ["OK"] * 4
+        admin.execute_command(save)
         assert server.terminate() == 0
 
-    with ServerProcess.start(*flags, wrapper=old) as server:
+    with start(wrapper=old) as server:
         check_users(server, expected)
 
 

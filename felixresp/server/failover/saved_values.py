@@ -36,6 +36,12 @@ class SavedValues:
         new = _digest(value)
         values[:] = [*(each for each in values if each != new), new][-_KEPT_MAX:]
 
+    def note_oldest(self, name: bytes, value: bytes) -> None:
+        """Accept a value in the files as if it had been saved before all others."""
+        values, _ = self._rows.setdefault(_digest(name), ([], {}))
+        if _digest(value) not in values and len(values) < _KEPT_MAX:
+            values.insert(0, _digest(value))
+
     def note_start(self, name: bytes, own: bytes) -> None:
         if name in self:
             _, servers = self._rows[_digest(name)]

@@ -34,9 +34,9 @@ def harness(database: str) -> Iterator[PostgresHarness]:
         yield harness
 
 
-def begin(harness: PostgresHarness, acl_file: bytes = b"") -> Users:
+def begin(harness: PostgresHarness, acl_file: bytes = b"", commands=COMMANDS) -> Users:
     settings = Settings()
-    users = Users(COMMANDS, settings)
+    users = Users(commands, settings)
     users.load(acl_file, b"")
     load_shared_settings(harness.store, settings, users)
     return users
@@ -53,7 +53,7 @@ def test_the_user_keeps_its_other_rules_and_its_stored_value(harness, capsys):
     assert bytes(users.get(b"shop")) == line(b"pw", b"-@all +xadd")
     assert harness.store.load_settings()[SHOP] == stored
     assert capsys.readouterr().err.endswith(
-        "user shop: the rules that this release does not know are left out:"
+        "user shop keeps only the rules that this release knows; unknown:"
         " -@later (applied as -@all), +xgroup|later\n"
     )
 
@@ -80,26 +80,35 @@ def test_the_default_user_keeps_its_password(harness):
     assert not default.open
 
 
-def test_taking_unknown_rules_out_of_the_file_brings_no_old_password_back(harness):
-    rules = b"-@all +xadd +later"
-    stored = SharedSettings(line(b"old", rules), line(b"new", rules))
-    harness.store.save_settings({SHOP: stored})
+def begin_earlier(harness: PostgresHarness, acl_file: bytes) -> Users:
+    """As `begin`, for a release that lacks XPOLL."""
+    commands = {key: row for key, row in COMMANDS.items() if row.name != b"xpoll"}
+    return begin(harness, acl_file, commands)
 
-    users = begin(harness, line(b"old", b"-@all +xadd"))
 
-    assert bytes(users.get(b"shop")) == line(b"new", b"-@all +xadd")
+def test_taking_unknown_rules_out_of_the_file_undoes_no_change(harness):
+    file = line(b"old", b"-@all +xadd +xpoll") + b"\nuser gone on nopass +xpoll"
+    stripped = file.replace(b" +xpoll", b"")
+    users = begin(harness, file)
+    users.change(b"shop", [b"resetpass", b">new"])
+    users.delete([b"gone"])
+    stored = harness.store.load_settings()[SHOP]
+
+    rolled_back = begin_earlier(harness, stripped)
+    upgraded = begin(harness, stripped)
+
+    assert bytes(rolled_back.get(b"shop")) == line(b"new", b"-@all +xadd")
+    assert bytes(upgraded.get(b"shop")) == line(b"new", b"-@all +xadd +xpoll")
+    assert rolled_back.names() == upgraded.names() == [b"default", b"shop"]
     assert harness.store.load_settings()[SHOP] == stored
 
 
-def test_any_other_edit_of_the_file_wins_and_leaves_the_stored_value(harness):
-    rules = b"-@all +xadd +later"
-    stored = SharedSettings(line(b"old", rules), line(b"new", rules))
-    harness.store.save_settings({SHOP: stored})
+def test_any_other_edit_of_the_file_replaces_the_stored_user(harness):
+    begin(harness).change(b"shop", [b"on", b">leaked", b"+xpoll"])
+    edited = line(b"new", b"-@all +xadd")
 
-    users = begin(harness, line(b"edited", b"-@all +xadd"))
-
-    assert bytes(users.get(b"shop")) == line(b"edited", b"-@all +xadd")
-    assert harness.store.load_settings()[SHOP] == stored
+    assert bytes(begin_earlier(harness, edited).get(b"shop")) == edited
+    assert begin_earlier(harness, b"").names() == [b"default"]
 
 
 @pytest.mark.slow
