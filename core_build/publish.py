@@ -46,10 +46,9 @@ def _require_address() -> None:
 
 
 def _is_for_pypi() -> bool:
-    """Whether twine's variables name no other index."""
-    if address := os.environ.get("TWINE_REPOSITORY_URL"):
-        return address.startswith("https://upload.pypi.org/")
-    return os.environ.get("TWINE_REPOSITORY", "pypi") in ("pypi", "")
+    """Only an address rules PyPI out: a name in TWINE_REPOSITORY may stand for it."""
+    address = os.environ.get("TWINE_REPOSITORY_URL")
+    return not address or "//upload.pypi.org" in address
 
 
 def _require_release() -> None:
@@ -87,7 +86,7 @@ def _build_and_check() -> list[Path]:
         else:
             print(f"{wheel}: checked, but no Python here can run it", flush=True)
     if not compiled_wheels:
-        print("dist/ has no compiled wheel, so all systems will get plain Python")
+        print("dist/ has no compiled wheel: all systems get plain Python", flush=True)
     return files
 
 

@@ -27,8 +27,7 @@ CORE = {"felixresp__mypyc.cpython-311.so": "", "felixresp/app.cpython-311.so": "
 @pytest.fixture(autouse=True)
 def _in_a_release(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    for name in ("TWINE_REPOSITORY", "TWINE_REPOSITORY_URL"):
-        monkeypatch.delenv(name, raising=False)
+    monkeypatch.delenv("TWINE_REPOSITORY_URL", raising=False)
     shutil.copy(ROOT / "setup.cfg", ".")
     set_address(ADDRESS)
     Path("CHANGELOG.md").write_text("# Changelog\n\n## 1.0\n")

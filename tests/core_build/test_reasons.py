@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
+from runpy import run_path
 
 import pytest
 
@@ -58,6 +59,9 @@ def test_a_skipped_build_says_why(checkout, monkeypatch):
     assert "needs Linux" in explanation()
     monkeypatch.setenv("FELIX_PLAIN_WHEEL", "1")
     assert "this is the plain wheel" in explanation()
+    monkeypatch.setattr(sys, "platform", "linux")
+    start_line = run_path("felixresp/build_info.py")["name_and_remedy"]()
+    assert start_line.endswith("for the compiled core: see felixresp --version")
 
 
 def test_a_typo_in_felix_core_is_refused(checkout, monkeypatch):
