@@ -12,8 +12,9 @@ from pathlib import Path
 def install_hint(extra: str) -> str:
     """Return the command that adds the extra to the running Python."""
     # pip keeps an installed felixresp, with its compiled core, and adds what it lacks.
-    if _metadata_folder():
-        return install_command(f"felixresp[{extra}]")
+    # Without the version, it would solve a conflict by fetching another felixresp.
+    if version := _installed_version():
+        return install_command(f"felixresp[{extra}]=={version}")
 
     # Here pip would look for the name on PyPI, where it is not ours.
     return f"{install_command(f'.[{extra}]')} in felixresp's checkout"
@@ -22,12 +23,12 @@ def install_hint(extra: str) -> str:
 def install_command(requirement: str) -> str:
     """Return the shell command that installs into the running Python."""
     python = _quoted(sys.executable)
-    if _is_installed_by_uv() and not find_spec("pip"):
+    if not find_spec("pip") and _is_environment_of_uv():
         return f"uv pip install --python {python} {_quoted(requirement)}"
     return f"{python} -m pip install {_quoted(requirement)}"
 
 
-def _metadata_folder() -> Path | None:
+def _installed_version() -> str | None:
     """Find felixresp where pip would. The rest of ``sys.path`` does not count: it may
     have a checkout, or a folder that only this program has added."""
     folders = site.getsitepackages()
@@ -36,15 +37,15 @@ def _metadata_folder() -> Path | None:
 
     for folder in folders:
         for metadata in Path(folder).glob("felixresp-*.dist-info/METADATA"):
-            return metadata.parent
+            return metadata.parent.stem.removeprefix("felixresp-")
     return None
 
 
-def _is_installed_by_uv() -> bool:
-    folder = _metadata_folder()
-    if folder is None or not (folder / "INSTALLER").is_file():
+def _is_environment_of_uv() -> bool:
+    try:
+        return b"\nuv = " in Path(sys.prefix, "pyvenv.cfg").read_bytes()
+    except OSError:
         return False
-    return (folder / "INSTALLER").read_bytes().strip() == b"uv"
 
 
 def _quoted(word: str) -> str:

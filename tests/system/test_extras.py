@@ -19,13 +19,14 @@ _PRINT_HINT = "from felixresp.system.extras import *; print(install_hint('web'))
 _TIMEOUT_S = 120
 
 
-def write_wheel(folder: Path, name: str, version: str) -> Path:
-    """A package without code, whose extra `web` needs the package `needed`."""
+def write_wheel(folder: Path, name: str, version: str, *, needs: str = "") -> Path:
+    """A package without code. `needs` is a package that its extra `web` requires."""
     folder.mkdir(exist_ok=True)
     path = folder / f"{name}-{version}-py3-none-any.whl"
+    requirement = f"Requires-Dist: {needs}; extra == 'web'\n" if needs else ""
     files = {
         "METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
-        "Provides-Extra: web\nRequires-Dist: needed; extra == 'web'\n",
+        f"Provides-Extra: web\n{requirement}",
         "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
         "RECORD": "",
     }
@@ -50,32 +51,34 @@ class Environment:
         return printed.decode().strip()
 
 
-def unpack_felixresp(folder: Path, installer: str) -> None:
-    with ZipFile(write_wheel(folder, "felixresp", "1")) as wheel:
+def unpack_felixresp(folder: Path) -> None:
+    with ZipFile(write_wheel(folder, "felixresp", "1", needs="needed")) as wheel:
         wheel.extractall(folder)
-    (folder / "felixresp-1.dist-info" / "INSTALLER").write_text(installer)
 
 
 @pytest.mark.slow
 def test_the_advice_adds_the_extra_and_keeps_felixresp(tmp_path):
     environment = Environment(tmp_path / "my programs", with_pip=True)
-    unpack_felixresp(environment.packages, "pip")
+    unpack_felixresp(environment.packages)
     index = tmp_path / "index"
-    write_wheel(index, "needed", "1")
-    write_wheel(index, "felixresp", "2")  # Somebody else's.
     env = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(index)}
 
-    subprocess.run(
-        environment.hint(), shell=True, env=env, check=True, timeout=_TIMEOUT_S
-    )
+    def installed_after_the_advice() -> set[str]:
+        hint = environment.hint()
+        subprocess.run(hint, shell=True, env=env, check=False, timeout=_TIMEOUT_S)
+        return {path.stem for path in environment.packages.glob("[fn]*.dist-info")}
 
-    installed = {path.stem for path in environment.packages.glob("[fn]*.dist-info")}
-    assert installed == {"felixresp-1", "needed-1"}
+    # Somebody else's felixresp would solve the conflict, as it needs nothing.
+    write_wheel(index, "felixresp", "2")
+    assert installed_after_the_advice() == {"felixresp-1"}
+
+    write_wheel(index, "needed", "1")
+    assert installed_after_the_advice() == {"felixresp-1", "needed-1"}
 
 
 def test_where_pip_would_not_find_felixresp_the_advice_is_for_a_checkout(tmp_path):
     environment = Environment(tmp_path / "venv")
-    unpack_felixresp(tmp_path / "vendored", "pip")
+    unpack_felixresp(tmp_path / "vendored")
 
     hint = environment.hint(tmp_path / "vendored")
 
@@ -85,7 +88,9 @@ def test_where_pip_would_not_find_felixresp_the_advice_is_for_a_checkout(tmp_pat
 
 def test_an_environment_of_uv_has_no_pip(tmp_path):
     environment = Environment(tmp_path / "venv")
-    unpack_felixresp(environment.packages, "uv")
+    unpack_felixresp(environment.packages)
+    with (tmp_path / "venv" / "pyvenv.cfg").open("a") as settings:
+        settings.write("uv = 1.0\n")
 
     words = shlex.split(environment.hint())
 
@@ -95,13 +100,13 @@ def test_an_environment_of_uv_has_no_pip(tmp_path):
         "install",
         "--python",
         environment.python,
-        "felixresp[web]",
+        "felixresp[web]==1",
     ]
 
 
 def test_windows_gets_double_quotes(monkeypatch):
     monkeypatch.setattr(sys, "executable", r"C:\My Python\python.exe")
-    monkeypatch.setattr("felixresp.system.extras._is_installed_by_uv", lambda: False)
+    monkeypatch.setattr("felixresp.system.extras._is_environment_of_uv", lambda: False)
 
     with monkeypatch.context() as patch:
         patch.setattr(sys, "platform", "win32")
