@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import sys
 from importlib import import_module
+from importlib.abc import Loader
+from importlib.machinery import ModuleSpec
 from types import ModuleType
 
 import pytest
@@ -48,8 +50,11 @@ def new_module(monkeypatch):
     """Makes an empty module that examples can import until the test ends."""
 
     def new_module(name, kind=ModuleType):
-        monkeypatch.setitem(sys.modules, name, kind(name))
-        return sys.modules[name]
+        module = kind(name)
+        # From Python 3.15 on, a traceback through a module without a loader warns.
+        module.__spec__ = ModuleSpec(name, Loader())
+        monkeypatch.setitem(sys.modules, name, module)
+        return module
 
     return new_module
 
