@@ -75,7 +75,8 @@ def _serve(server: str, args: argparse.Namespace) -> int:
         raise
     except OSError as error:
         address = f"{args.listen}:{args.port}"
-        reason = str(error.strerror).rpartition(": ")[2]  # Drop the repeated address.
+        # asyncio repeats the address, and in newer Pythons adds the error's number.
+        reason = re.sub(r"^.*: (\[errno \d+\] )?", "", str(error.strerror))
         return fail(f"cannot listen on {address}: {reason}")
     return 0
 
