@@ -418,7 +418,9 @@ def test_modules_of_the_project_do_not_reach_the_server(
         environment["PYTHONPATH"] += f":{tmp_path}"
     environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"  # Others need the real ones.
 
-    said = run_tests(WITHOUT_CLIENT, environment, "-p", "felixresp.pytest_plugin")
+    # In newer Pythons, the debugger that pytest imports needs the real ssl too.
+    plugins = "-p", "felixresp.pytest_plugin", "-p", "no:debugging"
+    said = run_tests(WITHOUT_CLIENT, environment, *plugins)
 
     assert "1 passed" in said, said
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from importlib import import_module
-from importlib.abc import Loader
-from importlib.machinery import ModuleSpec
+from importlib.util import spec_from_file_location
 from types import ModuleType
 
 import pytest
@@ -52,7 +51,7 @@ def new_module(monkeypatch):
     def new_module(name, kind=ModuleType):
         module = kind(name)
         # From Python 3.15 on, a traceback through a module without a loader warns.
-        module.__spec__ = ModuleSpec(name, Loader())
+        module.__spec__ = spec_from_file_location(name, f"{name}.py")
         monkeypatch.setitem(sys.modules, name, module)
         return module
 

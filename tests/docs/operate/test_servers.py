@@ -161,7 +161,7 @@ def test_the_commands_of_tls_give_a_server_that_answers(tmp_path):
 @needs_shell
 @pytest.mark.slow
 def test_a_standby_takes_over_with_the_job_and_the_settings(tmp_path, database):
-    _, *starts, enqueue, count = STANDBYS.blocks("sh", "Try it on one machine")
+    *starts, enqueue, count = STANDBYS.blocks("sh", "Try it on one machine")
     (change,) = STANDBYS.blocks("sh", "Settings and users")
     (watch,) = STANDBYS.blocks("sh", "Monitoring")
 
@@ -186,7 +186,7 @@ def test_a_standby_takes_over_with_the_job_and_the_settings(tmp_path, database):
 
 @pytest.mark.slow
 def test_the_flags_for_a_managed_postgresql_start_a_server(tmp_path, database):
-    _, start = STANDBYS.blocks("sh", "Managed PostgreSQL")
+    (start,) = STANDBYS.blocks("sh", "Managed PostgreSQL")
     start = re.sub(r"postgresql:[^']+", database, start).replace("0.0.0.0", HOST)
     _, *words = split(start)[-1]
 

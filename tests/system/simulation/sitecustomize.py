@@ -185,6 +185,8 @@ def become_windows():
     sys.modules["ssl"].enum_certificates = lambda _: []
     io._WindowsConsoleIO = type("Console", (), {})
     selectors.DefaultSelector = selectors.SelectSelector
+    # Newer Pythons choose the kind of loop by sys.platform when they make the first.
+    sys.modules["asyncio"].new_event_loop().close()
     pair, family = socket.socketpair, socket.AF_UNIX
     socket.socketpair = lambda: pair(family)
     sys.modules["shutil"]._use_fd_functions = False

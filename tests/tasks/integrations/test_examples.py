@@ -6,6 +6,7 @@ import json
 import subprocess
 import sys
 from contextlib import ExitStack, suppress
+from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
@@ -33,11 +34,12 @@ def ask(url, body=None):
     """Return the JSON reply, or None while nothing listens."""
     data = body and json.dumps(body).encode()
     request = Request(url, data, {"Content-Type": "application/json"})
-    with (
-        suppress(OSError),
-        DIRECT.open(request, None, WAIT_S) as reply,
-    ):
-        return json.load(reply)
+    with suppress(OSError):
+        try:
+            with DIRECT.open(request, None, WAIT_S) as reply:
+                return json.load(reply)
+        except HTTPError as error:
+            error.close()  # It holds the reply.
 
 
 @pytest.mark.usefixtures("client")
