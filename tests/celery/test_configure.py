@@ -15,8 +15,8 @@ from kombu.transport.redis import Channel
 from felixresp.celery import configure
 from felixresp.celery.kombu_check import TESTED, check_kombu
 from felixresp.celery.worker import prepare_worker
-from felixresp.system.extras import install_hint
 from tests.celery.shop import sum_up
+from tests.support.extras import advice_for
 from tests.support.repository import ROOT
 
 
@@ -130,8 +130,8 @@ def test_the_extra_allows_only_the_tested_releases():
 @pytest.mark.parametrize(
     ("spoil", "said"),
     [
-        ("import sys; sys.modules['celery'] = None", install_hint("celery")),
-        ("import sys; sys.modules['packaging'] = None", install_hint("celery")),
+        ("import sys; sys.modules['celery'] = None", advice_for("celery")),
+        ("import sys; sys.modules['packaging'] = None", advice_for("celery")),
         ("import kombu.transport.redis as r; del r.Channel._put", "changed in _put"),
     ],
 )

@@ -10,8 +10,8 @@ import pytest
 from felixresp.cli import completion
 from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.config import SETTINGS
-from felixresp.system.extras import install_hint
 from tests.support import fork_server
+from tests.support.extras import advice_for
 from tests.support.needs import require
 
 pytestmark = pytest.mark.slow(everywhere=True)
@@ -62,7 +62,7 @@ def test_without_the_library_it_says_what_to_install(
     assert completion.run(["zsh"]) == 1
 
     assert capsys.readouterr().err == (
-        f"felixresp: this needs shtab: {install_hint('tools')}\n"
+        f"felixresp: this needs shtab: {advice_for('tools')}\n"
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 import sys
@@ -11,6 +12,7 @@ from zipfile import ZipFile
 import pytest
 
 from tests.core_build.checkout import LIBRARIES
+from tests.core_build.test_publish import ADDRESS, set_address
 from tests.support.repository import ROOT
 
 PACKAGING = "MANIFEST.in", "pyproject.toml", "setup.cfg", "setup.py"
@@ -60,3 +62,19 @@ def test_an_sdist_gives_a_plain_wheel_for_any_platform(monkeypatch):
 
     assert "no_core.txt" in names_in_wheel("felixresp-1")
     assert Path("dist/felixresp-1-py3-none-any.whl").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("project")
+def test_the_metadata_has_the_page_for_an_index_and_its_links(monkeypatch):
+    monkeypatch.setenv("FELIX_CORE", "python")
+    set_address(ADDRESS)
+
+    with ZipFile(pack("wheel")) as wheel:
+        metadata = wheel.read("felixresp-1.dist-info/METADATA").decode()
+
+    assert "pip install 'felixresp[tasks,web]'" in metadata
+    assert f"Project-URL: Source, {ADDRESS}\n" in metadata
+    assert f"[Tutorial]({ADDRESS}/blob/HEAD/docs/tutorial.md)" in metadata
+    assert not re.search(r"^!", metadata, re.MULTILINE)
+    assert re.findall(r"\]\((?!https?:)", metadata) == []

@@ -13,7 +13,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import StoreError
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.stores import choose_store
-from felixresp.system.extras import install_hint
+from tests.support.extras import advice_for
 from tests.support.server_process import DidNotStart, ServerProcess
 
 
@@ -63,4 +63,4 @@ def test_without_its_driver_postgresql_says_how_to_install_it() -> None:
     ended = subprocess.run(command, check=False, stderr=subprocess.PIPE, text=True)
 
     assert ended.returncode == 1
-    assert install_hint("postgresql") in ended.stderr
+    assert advice_for("postgresql") in ended.stderr

@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 import redis
 
-from felixresp.system.extras import install_hint
 from felixresp.worker import Job, Worker
+from tests.support.extras import advice_for
 from tests.support.repository import DOCS
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, Deadline, until
@@ -260,4 +260,4 @@ def test_a_missing_library_is_named() -> None:
         env=os.environ,
     )
 
-    assert install_hint("tools") in done.stderr.splitlines()[-1]
+    assert advice_for("tools") in done.stderr.splitlines()[-1]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
@@ -13,11 +12,14 @@ from felixresp.commands.users.users import Users
 from felixresp.config import Settings
 from felixresp.server.failover.shared_settings import load_shared_settings
 from felixresp.storage.shared import SharedSettings
+from tests.server.failover import test_shared_settings
 from tests.storage.harness import small
 from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import store_flags
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Refused, Wire
+
+harness = test_shared_settings.harness
 
 SHOP = b"user shop"
 
@@ -25,13 +27,6 @@ SHOP = b"user shop"
 def line(password: bytes, rules: bytes, name: bytes = SHOP) -> bytes:
     start = b"%b on sanitize-payload #%b ~mail resetchannels" % (name, digest(password))
     return b"%b %b" % (start, rules)
-
-
-@pytest.fixture
-def harness(database: str) -> Iterator[PostgresHarness]:
-    with closing(PostgresHarness(database, small())) as harness:
-        harness.open()
-        yield harness
 
 
 def begin(harness: PostgresHarness, acl_file: bytes = b"", commands=COMMANDS) -> Users:

@@ -39,7 +39,7 @@ def ask(url, body=None):
             with DIRECT.open(request, None, WAIT_S) as reply:
                 return json.load(reply)
         except HTTPError as error:
-            error.close()  # It holds the reply.
+            error.close()  # The error holds the open reply.
 
 
 @pytest.mark.usefixtures("client")

@@ -8,8 +8,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from felixresp.system.extras import install_hint
 from tests.support import fork_server
+from tests.support.extras import advice_for
 from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.process import pages
 
@@ -33,7 +33,7 @@ def test_without_its_packages_it_says_what_to_install(package: str) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
 
     assert done.returncode == 1
-    assert install_hint("web") in done.stderr
+    assert advice_for("web") in done.stderr
     assert "Traceback" not in done.stderr
 
 

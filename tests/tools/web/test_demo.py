@@ -15,9 +15,9 @@ from urllib.request import urlopen
 import pytest
 import redis
 
-from felixresp.system.extras import install_hint
 from tests.support import fork_server
 from tests.support.children import children, kill_with_descendants
+from tests.support.extras import advice_for
 from tests.support.repository import ROOT
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, until
@@ -191,4 +191,4 @@ def test_without_its_packages_it_says_what_to_install(package: str) -> None:
     )
 
     assert done.returncode == 1
-    assert install_hint("tasks,web") in done.stderr
+    assert advice_for("tasks,web") in done.stderr
