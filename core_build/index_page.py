@@ -6,7 +6,7 @@ import re
 from configparser import ConfigParser
 from pathlib import Path
 
-_LINK = re.compile(r"\[([^]]+)\]\(([^):]+)\)")  # To a file of the repository.
+_RELATIVE_LINK = re.compile(r"\[([^]]+)\]\(([^):]+)\)")
 
 
 def repository() -> str:
@@ -19,8 +19,8 @@ def repository() -> str:
 def description() -> str:
     text = Path(__file__).with_suffix(".md").read_text(encoding="utf-8")
     if not repository():  # A relative link would lead nowhere.
-        return _LINK.sub(r"\1: `\2` in the repository", text)
-    return _LINK.sub(lambda link: f"[{link[1]}]({_address_of(link[2])})", text)
+        return _RELATIVE_LINK.sub(r"\1: `\2` in the repository", text)
+    return _RELATIVE_LINK.sub(lambda link: f"[{link[1]}]({_address_of(link[2])})", text)
 
 
 def project_urls() -> dict[str, str]:

@@ -13,7 +13,8 @@ from core_build.compiler import compile_core
 from core_build.reasons import BuildFailed, Reason
 
 REASON_FILE = Path("felixresp/no_core.txt")  # felixresp/build_info.py reads it.
-PLAIN_WHEEL_VARIABLE = "FELIX_PLAIN_WHEEL"  # Set for the wheel that is published.
+# release_files.py sets this variable when it builds the plain wheel for publication.
+PLAIN_WHEEL_VARIABLE = "FELIX_PLAIN_WHEEL"
 
 
 def reason_to_skip() -> Reason | None:

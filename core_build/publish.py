@@ -46,7 +46,8 @@ def _require_address() -> None:
 
 
 def _is_for_pypi() -> bool:
-    """Only an address rules PyPI out: a name in TWINE_REPOSITORY may stand for it."""
+    """Whether the upload may go to PyPI. Only TWINE_REPOSITORY_URL can rule that out,
+    since a name in TWINE_REPOSITORY may stand for PyPI too."""
     address = os.environ.get("TWINE_REPOSITORY_URL")
     return not address or "//upload.pypi.org" in address
 
@@ -92,7 +93,7 @@ def _build_and_check() -> list[Path]:
 
 def _upload(files: Sequence[Path]) -> int:
     # With this flag, a second run completes an interrupted one.
-    # twine refuses it for other indexes.
+    # twine refuses the flag for other indexes.
     flags = ["--skip-existing"] if _is_for_pypi() else []
     return subprocess.run([*_TWINE, "upload", *flags, *files], check=False).returncode
 

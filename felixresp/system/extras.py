@@ -12,11 +12,11 @@ from pathlib import Path
 def install_hint(extra: str) -> str:
     """Return the command that adds the extra to the running Python."""
     # pip keeps an installed felixresp, with its compiled core, and adds what it lacks.
-    # Without the version, it would solve a conflict by fetching another felixresp.
+    # Without the version, pip would solve a conflict by fetching another felixresp.
     if version := _installed_version():
         return install_command(f"felixresp[{extra}]=={version}")
 
-    # Here pip would look for the name on PyPI, where it is not ours.
+    # With no felixresp installed, pip would fetch the name from PyPI: we do not own it.
     return f"{install_command(f'.[{extra}]')} in felixresp's checkout"
 
 
@@ -29,8 +29,8 @@ def install_command(requirement: str) -> str:
 
 
 def _installed_version() -> str | None:
-    """Find felixresp where pip would. The rest of ``sys.path`` does not count: it may
-    have a checkout, or a folder that only this program has added."""
+    """Return the version of felixresp that pip would find. Only site-packages counts:
+    ``sys.path`` may also have a checkout, or a folder that this program has added."""
     folders = site.getsitepackages()
     if site.ENABLE_USER_SITE:
         folders.append(site.getusersitepackages())
