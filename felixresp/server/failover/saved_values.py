@@ -13,6 +13,8 @@ from hashlib import sha256
 from typing import Final
 
 _KEPT_MAX: Final = 32  # Of values, and of servers, for each name.
+# This prefix gives a name a second row, as 0.9.0 could not read a longer row.
+_SAME_AS_STARTED: Final = b"same as started: "
 
 
 class SavedValues:
@@ -36,11 +38,10 @@ class SavedValues:
         new = _digest(value)
         values[:] = [*(each for each in values if each != new), new][-_KEPT_MAX:]
 
-    def note_oldest(self, name: bytes, value: bytes) -> None:
-        """Accept a value in the files as if it had been saved before all others."""
-        values, _ = self._rows.setdefault(_digest(name), ([], {}))
-        if _digest(value) not in values and len(values) < _KEPT_MAX:
-            values.insert(0, _digest(value))
+    def note_same_as_started(self, name: bytes, value: bytes) -> None:
+        """Let a file have this value in place of the one from before any change at run
+        time. Going from either to the other is then no edit."""
+        self._rows[_digest(_SAME_AS_STARTED + name)] = [_digest(value)], {}
 
     def note_start(self, name: bytes, own: bytes) -> None:
         if name in self:
@@ -53,12 +54,15 @@ class SavedValues:
         """Whether ``own``, which this server starts with, is an operator's change.
         ``started`` is the value from before any change at run time."""
         values, servers = self._rows.get(_digest(name), ([], {}))
-        ages = {each: at for at, each in enumerate([_digest(started), *values])}
+        same_as_started, _ = self._rows.get(_digest(_SAME_AS_STARTED + name), ([], {}))
+        ages = dict.fromkeys([_digest(started), *same_as_started], 0)
+        ages |= {each: at for at, each in enumerate(values, 1)}
         before = ages.get(servers.get(self._server, ""), 0)
         return ages.get(_digest(own), -1) < before
 
     def forget(self, name: bytes) -> None:
         self._rows.pop(_digest(name), None)
+        self._rows.pop(_digest(_SAME_AS_STARTED + name), None)
 
 
 def _digest(text: bytes) -> str:

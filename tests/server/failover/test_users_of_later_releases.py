@@ -81,7 +81,10 @@ def begin_earlier(harness: PostgresHarness, acl_file: bytes) -> Users:
     return begin(harness, acl_file, commands)
 
 
-def test_taking_unknown_rules_out_of_the_file_undoes_no_change(harness):
+@pytest.mark.parametrize("restores_the_file", [False, True])
+def test_taking_unknown_rules_out_of_the_file_undoes_no_change(
+    harness, restores_the_file
+):
     file = line(b"old", b"-@all +xadd +xpoll") + b"\nuser gone on nopass +xpoll"
     stripped = file.replace(b" +xpoll", b"")
     users = begin(harness, file)
@@ -90,7 +93,7 @@ def test_taking_unknown_rules_out_of_the_file_undoes_no_change(harness):
     stored = harness.store.load_settings()[SHOP]
 
     rolled_back = begin_earlier(harness, stripped)
-    upgraded = begin(harness, stripped)
+    upgraded = begin(harness, file if restores_the_file else stripped)
 
     assert bytes(rolled_back.get(b"shop")) == line(b"new", b"-@all +xadd")
     assert bytes(upgraded.get(b"shop")) == line(b"new", b"-@all +xadd +xpoll")
