@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import shlex
-import site
 import sys
 from importlib.util import find_spec
 from pathlib import Path
+
+from felixresp.system.interpreter import site_packages
 
 
 def install_hint(extra: str) -> str:
@@ -31,11 +32,7 @@ def install_command(requirement: str) -> str:
 def _installed_version() -> str | None:
     """Return the version of felixresp that pip would find. Only site-packages counts:
     ``sys.path`` may also have a checkout, or a folder that this program has added."""
-    folders = site.getsitepackages()
-    if site.ENABLE_USER_SITE:
-        folders.append(site.getusersitepackages())
-
-    for folder in folders:
+    for folder in site_packages():
         for metadata in Path(folder).glob("felixresp-*.dist-info/METADATA"):
             return metadata.parent.stem.removeprefix("felixresp-")
     return None

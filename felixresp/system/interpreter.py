@@ -54,15 +54,20 @@ def standard_library_first() -> Iterator[None]:
                 sys.modules[name] = module
 
 
+def site_packages() -> list[str]:
+    """The folders of installed packages, in the order in which Python searches them."""
+    installed = {*site.getsitepackages(), site.getusersitepackages()}
+    return [entry for entry in map(os.path.abspath, sys.path) if entry in installed]
+
+
 def _import_path() -> list[str]:
     """sys.path, reordered: the standard library, this felixresp, installed packages,
     and last the rest, which may contain the dependencies."""
     entries = [os.path.abspath(entry) for entry in sys.path]
-    installed = {*site.getsitepackages(), site.getusersitepackages()}
     ordered = [
         *filter(_is_library, entries),
         str(Path(__file__).parents[2]),
-        *(entry for entry in entries if entry in installed),
+        *site_packages(),
         *entries,
     ]
     return list(dict.fromkeys(ordered))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import site
 import subprocess
 import sys
 import venv
@@ -12,7 +13,7 @@ from zipfile import ZipFile
 
 import pytest
 
-from felixresp.system.extras import install_command
+from felixresp.system.extras import install_command, install_hint
 from tests.support.repository import ROOT
 
 _PRINT_HINT = "from felixresp.system.extras import *; print(install_hint('web'))"
@@ -84,6 +85,18 @@ def test_where_pip_would_not_find_felixresp_the_advice_is_for_a_checkout(tmp_pat
 
     python = shlex.quote(environment.python)
     assert hint == f"{python} -m pip install '.[web]' in felixresp's checkout"
+
+
+def test_the_users_own_felixresp_hides_that_of_the_system(tmp_path, monkeypatch):
+    system, user = tmp_path / "system", tmp_path / "user"
+    for folder, version in ((system, "1"), (user, "2")):
+        with ZipFile(write_wheel(folder, "felixresp", version)) as wheel:
+            wheel.extractall(folder)
+    monkeypatch.setattr(site, "getsitepackages", lambda: [str(system)])
+    monkeypatch.setattr(site, "getusersitepackages", lambda: str(user))
+    monkeypatch.setattr(sys, "path", [str(user), str(system), *sys.path])
+
+    assert install_hint("web").endswith(" 'felixresp[web]==2'")
 
 
 def test_an_environment_of_uv_has_no_pip(tmp_path):
