@@ -1,6 +1,6 @@
 """XOVERVIEW over all shards: totals are added, and pages merged in the order asked for.
 
-Totals are merged by the kind of their values, so that a new one needs no code here.
+A total is added, unless the class Overview marks it as Highest.
 """
 
 from __future__ import annotations
@@ -22,6 +22,8 @@ from felixresp.commands.reports.xoverview import (
 )
 from felixresp.commands.reports.xoverview_lists import ListRow, list_order
 from felixresp.commands.reports.xoverview_queues import Queues, Ranking, from_line
+from felixresp.diagnosis.merging import rules_of
+from felixresp.diagnosis.overview import Overview
 from felixresp.engine.groups.stats.overview import STATES, State
 from felixresp.engine.rates import DIGITS
 from felixresp.protocol.encoder import encode
@@ -36,7 +38,11 @@ from felixresp.router.fanout.asking import (
 )
 from felixresp.router.operation import FAILS_FAST, Call, Caller, Operation
 
-_HIGHEST = (b"now", b"oldest", b"first-wait", b"overdue-run")
+_HIGHEST = {
+    name.replace("_", "-").encode()
+    for name, rule in rules_of(Overview).items()
+    if rule is max
+}
 _RANKS = {name: rank for rank, name in STATES.items()}
 _ROWS_PER_TURN = 100
 _UNCONSUMED = b"unconsumed-since"

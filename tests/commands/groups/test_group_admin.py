@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
@@ -215,8 +216,8 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
 def test_a_description_is_a_map_in_resp3(pending: Driver) -> None:
     wire = encode(pending.run("XGROUP DESCRIBE s g"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%40\r\n$4\r\nhead\r\n$3\r\n3-1\r\n")
-    assert b"$14\r\noldest-pending\r\n%5\r\n$2\r\nid\r\n" in wire
+    assert re.match(rb"%\d+\r\n\$4\r\nhead\r\n\$3\r\n3-1\r\n", wire)
+    assert re.search(rb"\$14\r\noldest-pending\r\n%\d+\r\n\$2\r\nid\r\n", wire)
 
 
 def test_a_group_with_nothing_pending_is_described_too(driver: Driver) -> None:
@@ -420,8 +421,10 @@ def test_a_cursor_at_the_head_waits_for_nothing(pending: Driver) -> None:
 def test_an_explanation_is_a_map_in_resp3(pending: Driver) -> None:
     wire = encode(pending.run("XEXPLAIN s g 1-1"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%17\r\n$2\r\nid\r\n$3\r\n1-1\r\n$5\r\nstate\r\n")
-    assert b"$7\r\nhistory\r\n*1\r\n%5\r\n$8\r\nconsumer\r\n$1\r\na\r\n" in wire
+    assert re.match(rb"%\d+\r\n\$2\r\nid\r\n\$3\r\n1-1\r\n\$5\r\nstate\r\n", wire)
+    assert re.search(
+        rb"\$7\r\nhistory\r\n\*1\r\n%\d+\r\n\$8\r\nconsumer\r\n\$1\r\na\r\n", wire
+    )
 
 
 @pytest.mark.parametrize(

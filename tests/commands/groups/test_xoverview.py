@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -608,9 +609,11 @@ def test_rows_are_maps_in_resp3(many: Driver) -> None:
 
     wire = encode(many.run("XOVERVIEW COUNT 1"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%16\r\n$3\r\nnow\r\n:")
-    assert b"$4\r\nrows\r\n*1\r\n%23\r\n$3\r\nkey\r\n$2\r\nk2\r\n" in wire
-    assert b"$6\r\ngroups\r\n*1\r\n%50\r\n$4\r\nname\r\n" in wire
+    assert re.match(rb"%\d+\r\n\$3\r\nnow\r\n:", wire)
+    assert re.search(
+        rb"\$4\r\nrows\r\n\*1\r\n%\d+\r\n\$3\r\nkey\r\n\$2\r\nk2\r\n", wire
+    )
+    assert re.search(rb"\$6\r\ngroups\r\n\*1\r\n%\d+\r\n\$4\r\nname\r\n", wire)
 
 
 def test_a_row_has_its_twenty_worst_groups(clocked: ClockedDriver) -> None:

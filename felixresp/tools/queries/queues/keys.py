@@ -9,7 +9,7 @@ from typing import NamedTuple
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
-from felixresp.diagnosis.queues import sums
+from felixresp.diagnosis.merging import Highest, Kept, Summed, merged
 from felixresp.tools.queries.queues import ask_each
 
 ROWS_MAX = 1000
@@ -22,16 +22,16 @@ class KeyRow:
     """A row of XGROUP KEYS."""
 
     key: bytes
-    waiting: int = 0
-    running: int = 0
-    retrying: int = 0
-    suspended: int = 0
-    attempts: int = 0  # Of the job that has failed most often.
+    waiting: Summed[int] = 0
+    running: Summed[int] = 0
+    retrying: Summed[int] = 0
+    suspended: Summed[int] = 0
+    attempts: Highest[int] = 0  # Of the job that has failed most often.
     reason: bytes = b""
     blocked_by: str = ""
-    paused_until: int = 0  # 0 unless the pause is timed.
-    own_in_flight: int = 0
-    own_rate: int = 0
+    paused_until: Kept[int] = 0  # 0 unless the pause is timed.
+    own_in_flight: Kept[int] = 0
+    own_rate: Kept[int] = 0
     partly_paused: bool = False  # Some of the queue's partitions lack the pause.
 
     @property
@@ -112,10 +112,9 @@ def _merge_lists(parts: Sequence[KeyList], *, lists_idle_keys: bool) -> KeyList:
 
 def _merge_rows(rows: Sequence[KeyRow], partitions: int) -> KeyRow:
     worst = max(rows, key=lambda row: row.attempts)
-    return replace(
+    return merged(
         max(rows, key=lambda row: (row.is_paused, bool(row.blocked_by), row.backlog)),
-        **sums(rows, STATES),
-        attempts=worst.attempts,
+        rows,
         reason=worst.reason,
         partly_paused=0 < sum(row.is_paused for row in rows) < partitions,
     )
