@@ -8,11 +8,10 @@ from dataclasses import replace
 from felixresp.diagnosis.notes import backlog_time, long_delays, side_notes
 from felixresp.diagnosis.overview import Group, Stream
 from felixresp.diagnosis.queues import affected, as_group, share
+from felixresp.diagnosis.states import badge
 from felixresp.text.escaping import printable
 from felixresp.text.formatting import age, counted, number, period, rate, timestamp
 
-# These describe the jobs of all partitions; other states may hold in only some.
-_OF_ALL_PARTITIONS = "dying", "failing", "runs", "idle"
 _TIME_UNITS = ((1, "second"), (60, "minute"), (3600, "hour"))
 
 
@@ -23,7 +22,7 @@ def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
     text = describe(stream, group, now) if describe else _counts(group)
     if group.state == "runs":  # Otherwise a long delay is among the side notes.
         text = " ".join((*long_delays(group), text))
-    where = "" if group.state in _OF_ALL_PARTITIONS else share(stream, group)
+    where = "" if badge(group.state).is_of_all_partitions else share(stream, group)
     if describe and where:
         some = affected(stream, group)
         added = sum(one.added_rate for one in stream.streams if one.key in some)

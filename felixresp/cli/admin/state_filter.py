@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from felixresp.diagnosis.findings import group_badge, stream_badge
 from felixresp.diagnosis.overview import Stream
-from felixresp.text.labels import (
+from felixresp.diagnosis.states import (
     LABELS,
     OLD_LETTERS,
     PARTLY_PAUSED,

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from felixresp.commands.context import Unfinished
+from felixresp.diagnosis.states import LABELS
 from felixresp.protocol.parser import Parser
 from felixresp.protocol.reply import Error, Simple
-from felixresp.text.labels import LABELS
 from tests.commands.clock import ClockedDriver
 
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000

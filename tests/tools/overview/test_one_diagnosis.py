@@ -9,10 +9,10 @@ import shlex
 import pytest
 
 from felixresp.diagnosis.findings import findings
-from felixresp.diagnosis.queues import STATES, read_queues
+from felixresp.diagnosis.queues import read_queues
+from felixresp.diagnosis.states import LABELS, STATES
 from felixresp.job_format import WORKER_DIED
 from felixresp.tasks.execution.suspects import WAITS
-from felixresp.text.labels import LABELS
 from tests.support.server_process import ServerProcess
 
 pytestmark = pytest.mark.slow

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from felixresp.diagnosis.findings import Badge, NextStep, Severity
-from felixresp.text.labels import LABELS
+from felixresp.diagnosis.states import LABELS, Badge, NextStep, Severity
 from felixresp.tools.queries.jobs import STATES, SUCCEEDED
 
 
