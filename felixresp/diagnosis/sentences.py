@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from felixresp.diagnosis.notes import backlog_time, long_delays, side_notes
-from felixresp.diagnosis.overview import Group, Stream
+from felixresp.diagnosis.overview import Group, Stream, UnlistedGroup
 from felixresp.diagnosis.queues import affected, as_group, share
 from felixresp.diagnosis.states import badge
 from felixresp.text.escaping import printable
@@ -18,7 +18,8 @@ _TIME_UNITS = ((1, "second"), (60, "minute"), (3600, "hour"))
 def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
     """Describe the group's state, with the figures behind it. ``reason`` is the
     failure behind that state, already escaped, if known."""
-    describe = _SENTENCES.get(group.state)
+    sentences = _FOR_ANY_GROUP if isinstance(group, UnlistedGroup) else _SENTENCES
+    describe = sentences.get(group.state)
     text = describe(stream, group, now) if describe else _counts(group)
     if group.state == "runs":  # Otherwise a long delay is among the side notes.
         text = " ".join((*long_delays(group), text))
@@ -113,8 +114,6 @@ def _failing(group: Group, now: int) -> str:
 
 
 def _late(_stream: Stream, group: Group, _now: int) -> str:
-    if not group.late_ms:  # XOVERVIEW has left the group out.
-        return f"A job has waited for longer than late-ms.{_and_waiting(group)}"
     return (
         f"A job has waited {age(group.first_wait)} for its first delivery, and late-ms"
         f" allows {period(group.late_ms)}.{_and_waiting(group)} {backlog_time(group)}"
@@ -145,20 +144,30 @@ def _paused(_stream: Stream, group: Group, _now: int) -> str:
     return f"{jobs_waiting(group)}{oldest}."
 
 
-_SENTENCES: Mapping[str, Callable[[Stream, Group, int], str]] = {
+def _late_without_figures(_stream: Stream, group: Group, _now: int) -> str:
+    return f"A job has waited for longer than late-ms.{_and_waiting(group)}"
+
+
+_Sentences = Mapping[str, Callable[[Stream, Group, int], str]]
+# These need only the figures that an UnlistedGroup has too.
+_FOR_ANY_GROUP: _Sentences = {
     "full": _full,
     "stuck": _stuck,
     "breaker": _breaker,
+    "late": _late_without_figures,
+    "behind": _behind,
+    "cap": _cap,
+    "paused": _paused,
+}
+_SENTENCES: _Sentences = {
+    **_FOR_ANY_GROUP,
     "unread": _unread,
     "nogroup": _no_group,
     "overdue": _overdue,
-    "failing": _retrying,
     "late": _late,
-    "behind": _behind,
-    "cap": _cap,
     "overfull": _overfull,
     "dying": _dying,
-    "paused": _paused,
+    "failing": _retrying,
 }
 
 
