@@ -152,7 +152,8 @@ class GroupStatus:
             since_ms = waits_since_ms(group, ahead_ms) or now_ms
             self.first_wait_ms = max(now_ms - since_ms, 0)
             new = first_new(group)
-            self.new_ms = since_ms if paused.keys else (new >> 64) - ahead_ms
+            new_ms = since_ms if paused.keys else (new >> 64) - ahead_ms
+            self.new_ms = _unless_in_future(new_ms, now_ms)
             oldest = min(oldest, new) if oldest else new
         # When the oldest unfinished entry that is not suspended was added, or 0.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
@@ -351,7 +352,8 @@ class GroupStatus:
         began_ms = max(group.activity.positioned_ms, group.ledger.rates.began_ms)
         if group.limits is not None:  # An autoscaler needs time after a key's resume.
             began_ms = max(began_ms, group.limits.opened_ms)
-        oldest_ms, paused = self.oldest_ms, self.paused_keys
+        paused = self.paused_keys
+        oldest_ms = _unless_in_future(self.oldest_ms, self._now_ms)
         if paused.jobs and self.first_wait_ms and self.owed <= paused.owed:
             oldest_ms = self.new_ms  # The oldest entry may be a paused one.
         return max(group.activity.last_poll_ms, began_ms, oldest_ms)
@@ -368,6 +370,14 @@ class GroupStatus:
         if self.suspended and now_ms < self.new_ms + MINUTE_MS:
             return False  # Jobs start in time, and finish later on purpose.
         return _minutes_behind(group, _BEHIND_MINUTES) == _BEHIND_MINUTES
+
+
+def _unless_in_future(added_ms: int, now_ms: int) -> int:
+    """Return the time from an entry's ID, or 0 if it lies far in the future.
+
+    Such an ID says nothing about the entry's age, and must not pass for a new entry.
+    """
+    return added_ms if added_ms <= now_ms + MINUTE_MS else 0
 
 
 def blocked_since(group: Group, reason: bytes) -> int:
