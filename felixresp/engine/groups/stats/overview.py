@@ -26,6 +26,7 @@ from felixresp.engine.groups.stats.paused_keys import count_paused, paused_numbe
 from felixresp.engine.groups.stats.refetches import refetched_job
 from felixresp.engine.groups.stats.trouble import failing, longest_run, oldest_pending
 from felixresp.engine.ids import MAX_ID, EntryID
+from felixresp.engine.partitions import LONG_WAIT_MS
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
 from felixresp.job_format import GROUP, relayed_key
@@ -333,7 +334,19 @@ class GroupStatus:
         """
         if self.in_progress and self.group.mode.leases:
             return False
-        return now_ms >= self._unpolled_since_ms() + MINUTE_MS
+        is_unpolled = now_ms >= self._unpolled_since_ms() + MINUTE_MS
+        return is_unpolled and not self._has_busy_worker(now_ms)
+
+    def _has_busy_worker(self, now_ms: int) -> bool:
+        """Whether a connected worker holds a job. In mode redis a dead worker's claim
+        stays, so only the connection tells the two apart."""
+        if not self.in_progress:
+            return False
+        # A hung worker shows by the first wait. Without one, it must show here.
+        if not self.first_wait_ms and now_ms >= self.longest_ms + LONG_WAIT_MS:
+            return False
+        consumers = self.group.consumers.values()
+        return any(each.pending and each.is_connected for each in consumers)
 
     def _may_wait_in_outbox(self, now_ms: int) -> bool:
         """Whether an outbox feeds the queue, and its workers are gone. The relay runs
