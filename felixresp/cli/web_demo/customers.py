@@ -11,6 +11,7 @@ from felixresp.cli.web_demo import shop
 from felixresp.job_format import GROUP
 
 _NAMES = ("ann", "omar", "li.wei", "ida", "marta", "sam", "noor", "tom", "zoe", "raj")
+_PAUSED_CUSTOMER = "kim@example.com"
 _FIRST_ORDERS = range(2001, 2051)
 _ENTRIES_MAX = 5000  # Only a queue that is paused for an hour or more grows to this.
 
@@ -21,6 +22,15 @@ def open_shop() -> None:
     shop.sales_report.using(run_after=shop.HOUR).enqueue()
     for number in _FIRST_ORDERS:
         place_order(number)
+    _pause_a_customer()
+
+
+def _pause_a_customer() -> None:
+    """Hold one customer's mail. They order no more, so their jobs do not pile up."""
+    shop.app.key("mail", _PAUSED_CUSTOMER).pause()
+    for number in (1987, 1992, 1998):
+        send_receipt = shop.send_receipt.using(key=_PAUSED_CUSTOMER)
+        send_receipt.enqueue(_PAUSED_CUSTOMER, f"order-{number}")
 
 
 def keep_ordering() -> None:

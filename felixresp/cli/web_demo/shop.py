@@ -56,7 +56,7 @@ async def fulfil(order: str, customer: str, total: str, items: list[str]) -> str
         return "not paid"
     parcels = [book_parcel.prepare(order, n + 1) for n in range(len(items))]
     await job.agather("ship", parcels)
-    review = ask_for_review.using(run_after=timedelta(minutes=15))
+    review = ask_for_review.using(key=customer, run_after=timedelta(minutes=15))
     await job.astep("ask for a review", review.aenqueue, customer, order)
     return "shipped"
 
@@ -81,7 +81,7 @@ async def charge(order: str, customer: str, amount: str) -> str:
         raise ConnectionError(msg)
     if workflow := await fulfil.afind(order):
         await workflow.asignal("paid", value=True)
-    await send_receipt.aenqueue(customer, order)
+    await send_receipt.using(key=customer).aenqueue(customer, order)
     return f"ch_{job.id[-6:]}"
 
 

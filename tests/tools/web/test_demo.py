@@ -117,6 +117,7 @@ def test_every_state_has_jobs_and_no_other_server_is_touched(
             )
             until(lambda: text in fork_server.run(*listing, "--json").stdout)  # noqa: B023
         assert shows("payments", "")
+        assert shows("kim@example.com", "keys?key=mail&only=paused")
         assert shows("shop.import_catalog", "cron")
         assert len(processes(tmp_path)) >= 4
         demo.terminate()
