@@ -14,6 +14,7 @@ from felixresp.engine.groups.consumers.handouts import EXPIRIES
 from felixresp.engine.groups.consumers.prefetch import started_ms
 from felixresp.engine.groups.stats.paused_keys import has_paused_keys, may_be_paused
 from felixresp.engine.ids import EntryID
+from felixresp.job_format import UNKNOWN_TASK
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.consumers.handouts import Attempt
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 
 _FAILURES_MIN: Final = 2
 _FAILED: Final = (b"fail", *EXPIRIES)  # How such attempts end.
+_UNKNOWN_TASK: Final = UNKNOWN_TASK.encode()
 LOOKS_MAX: Final = 1000
 
 
@@ -67,25 +69,56 @@ def has_failed(group: Group, id_: EntryID, attempt: Attempt) -> bool:
 
 
 def failing(group: Group, now_ms: int) -> tuple[EntryID, int]:
-    """A pending entry that keeps failing, and when it was first delivered; zeros if
-    there is none. Its backoff counts to the end, which is known already."""
+    """A pending entry that keeps failing, and since when; zeros if there is none."""
     failing_ms = group.settings.group_failing_ms
-    if failing_ms and group.histories:
-        tallies = group.tallies
-        ids: Iterable[EntryID] = islice(tallies, LOOKS_MAX)
-        if group.suspended or has_paused_keys(group):  # Those must not hide others.
-            ids = _not_suspended(group)
-        for id_ in ids:
-            tally = tallies.get(id_)
-            if tally is None or tally.attempts < _FAILURES_MIN or not tally.first_ms:
-                continue
-            if group.ended_suspended(id_):  # It has got further since it failed.
-                continue
-            if max(now_ms, group.delayed.get(id_, 0)) < tally.first_ms + failing_ms:
-                continue
-            if may_be_paused(group, id_):
-                continue
-            history = group.histories.get(id_, ())
-            if sum([has_failed(group, id_, each) for each in history]) >= _FAILURES_MIN:
-                return id_, tally.first_ms
+    if not (failing_ms and group.histories):
+        return 0, 0
+
+    ids: Iterable[EntryID] = islice(group.tallies, LOOKS_MAX)
+    if group.suspended or has_paused_keys(group):  # Those must not hide others.
+        ids = _not_suspended(group)
+
+    for id_ in ids:
+        since_ms = _unknown_since_ms(group, id_)
+        if not 0 < since_ms <= now_ms - failing_ms:
+            since_ms = _retried_since_ms(group, id_, now_ms)
+        if since_ms and not may_be_paused(group, id_):
+            return id_, since_ms
     return 0, 0
+
+
+def _retried_since_ms(group: Group, id_: EntryID, now_ms: int) -> int:
+    """The entry's first delivery, if its failures span failing-ms; else 0. Its backoff
+    counts to the end, which is known already."""
+    tally = group.tallies.get(id_)
+    if tally is None or tally.attempts < _FAILURES_MIN or not tally.first_ms:
+        return 0
+    if group.ended_suspended(id_):  # It has got further since it failed.
+        return 0
+    until_ms = max(now_ms, group.delayed.get(id_, 0))
+    if until_ms < tally.first_ms + group.settings.group_failing_ms:
+        return 0
+
+    history = group.histories.get(id_, ())
+    failures = sum([has_failed(group, id_, each) for each in history])
+    return tally.first_ms if failures >= _FAILURES_MIN else 0
+
+
+def _unknown_since_ms(group: Group, id_: EntryID) -> int:
+    """Since when workers have put the job back because they lack its task; else 0.
+
+    A claimed job does not count, since its worker may be running it.
+    """
+    history = group.histories.get(id_)
+    if not history or not _is_unknown_task(history[-1]) or group.is_claimed(id_):
+        return 0
+
+    # A workflow may have slept for days before its task became unknown.
+    for at in range(len(history) - 1, 0, -1):
+        if not _is_unknown_task(history[at - 1]):
+            return history[at].began_ms
+    return group.tally(id_).first_ms
+
+
+def _is_unknown_task(attempt: Attempt) -> bool:
+    return attempt.how == b"silent" and attempt.reason.startswith(_UNKNOWN_TASK)
