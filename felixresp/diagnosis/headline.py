@@ -29,10 +29,12 @@ def queues_headline(overview: Overview) -> str:
 def _trouble(overview: Overview) -> str:
     """Name what keeps queues from being healthy, although none needs attention."""
     parts = []
-    if any(queue.is_full_with_paused_jobs for queue in overview.worst):
+    if overview.trimmed_hour:
+        parts.append(f"{counted(overview.trimmed_hour, 'unfinished job')} trimmed")
+    if overview.has_full_backlog:
         parts.append("a full backlog")
-    if overview.first_wait >= LONG_WAIT_MS:
-        parts.append(f"a job waiting for {age(overview.first_wait, 1)}")
+    if (wait := overview.longest_unexpected_wait) >= LONG_WAIT_MS:
+        parts.append(f"a job waiting for {age(wait, 1)}")
     if overview.overdue_run:
         parts.append(f"a job running for {age(overview.overdue_run, 1)}")
     retrying = overview.retrying or sum(row.retrying for row in overview.rows)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-LONG_WAIT_MS = 600_000  # From this first wait on, no queue is called healthy.
+LONG_WAIT_MS = 600_000  # From this unexpected wait on, no queue is called healthy.
 _RETRYING_MIN = 10
 _DELIVERING = "overfull", "dying", "failing", "runs", "idle"
 
@@ -23,6 +23,11 @@ def queue_state(
     if worst == "dying" and retrying <= dead_letters:
         return worst
     return "failing"
+
+
+def unexpected_wait(first_wait: int, late_ms: int) -> int:
+    """Return a group's first wait, or 0 if its late-ms says that this is normal."""
+    return first_wait if first_wait > late_ms else 0
 
 
 def long_delay(first_wait: float, overdue_run: float) -> float:

@@ -45,10 +45,11 @@ FIELDS = {
         ran-twice advised-timeout mode last-recovery failing-deliveries died-together
         advised-backoff first-wait overdue-run backlog-time late-ms failing-ms
         also-blocked-by keys-blocked-by lapsed has-suspects has-keys unseen paused-keys
-        paused-jobs paused-waiting paused-retrying largest-paused group-count
-        scheduled next-due cron-schedules retention held-by group id state due-field
-        unique-field max-backlog first-wait overdue-run scheduled first-wait
-        overdue-run paused-keys paused-jobs""",
+        paused-jobs paused-waiting paused-retrying largest-paused trimmed-hour
+        group-count scheduled next-due cron-schedules retention held-by group id state
+        due-field unique-field max-backlog first-wait overdue-run scheduled first-wait
+        overdue-run paused-keys paused-jobs unexpected-wait trimmed-hour full-backlogs
+        paused-backlogs""",
     "XGROUP DESCRIBE jobs workers": """
         head cursor tail lag backlog in-flight claimed delayed owed dead-letters
         redriven oldest-pending id age state holder attempts next-deadline blocked-by

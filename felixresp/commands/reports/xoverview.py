@@ -261,6 +261,10 @@ class _Overview:
         reply[b"paused-jobs"] = self._sums.paused_jobs
         if options.no_expiring:
             reply[b"expiring"] = self._expiring
+        reply[b"unexpected-wait"] = self._sums.unexpected_wait_ms
+        reply[b"trimmed-hour"] = self._sums.trimmed_hour
+        reply[b"full-backlogs"] = self._sums.full_backlogs
+        reply[b"paused-backlogs"] = self._sums.paused_backlogs
         if options.lists:
             reply[b"lists"] = yield from self._show_lists()
         if options.full:
@@ -400,6 +404,7 @@ class _Overview:
             row.retrying, row.dead_letters, row.added_rate, row.finished_rate,
             age_ms(row.oldest_ms, self._now_ms), row.routine_retries,
             long_delay(row.first_wait_ms, row.overdue_run_ms), row.paused_keys,
+            row.is_full or row.trimmed_hour > 0,
         )  # fmt: skip
         if options.figures:
             if len(self._figures) == STREAMS_MAX:

@@ -72,6 +72,7 @@ def group_row(ctx: Context, status: GroupStatus, now_ms: int) -> Iterator[_Pair]
     yield b"has-keys", int(bool(settings.group_key_field))
     yield b"unseen", lanes.unseen
     yield from _paused_keys(status.paused_keys)
+    yield b"trimmed-hour", status.trimmed_hour
 
 
 def _delays(status: GroupStatus, now_ms: int) -> Iterator[_Pair]:

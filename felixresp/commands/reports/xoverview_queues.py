@@ -38,6 +38,8 @@ class Figures(NamedTuple):
     routine_retries: float = 0  # Of those retrying: the ones that need no attention.
     long_delay: float = 0
     paused_keys: float = 0
+    # A shard of 0.9.0 or earlier does not send this.
+    is_full_or_trimmed: float = 0
 
     def plus(self, other: Figures) -> Figures:
         sums = (a + b for a, b in zip(self[1:], other[1:], strict=True))
@@ -116,7 +118,8 @@ class Queues:
         self, state: bytes, sort: bytes, page: range, worst_count: int, *, slow: bool
     ) -> Generator[int, None, Ranking]:
         """Yields the cost of each step. With ``slow``, the worst include the queues
-        in which a job has waited or run for too long, or a key is paused."""
+        in which a job has waited or run for too long, a key is paused, the backlog is
+        full, or jobs were trimmed."""
         listed, worst = TopK[None](page.stop), TopK[None](worst_count)
         states = Counter[bytes]()
         for name, summed in self._figures.items():
@@ -128,10 +131,13 @@ class Queues:
                 listed.add(ORDERS[sort](row), name, None)
             delay = row.long_delay if slow and not row.needs_attention else 0
             has_paused = slow and row.paused_keys > 0
-            if row.needs_attention or row.dead_letters or delay or has_paused:
+            drops_jobs = slow and not row.needs_attention and row.is_full_or_trimmed > 0
+            is_notable = delay or has_paused or drops_jobs
+            if row.needs_attention or row.dead_letters or is_notable:
                 harmed = harm(row.dead_letters, row.retrying, row.held_up)
                 is_last = not (row.needs_attention or has_paused)
-                order = not row.needs_attention, -delay, is_last, -harmed, row.state
+                kind = not row.needs_attention, not drops_jobs
+                order = *kind, -delay, is_last, -harmed, row.state
                 worst.add(order, name, None)
             yield 1
             yield from listed.compact()

@@ -8,7 +8,7 @@ from typing import Final
 from felixresp.engine.groups.stats.first_wait import first_timed
 from felixresp.engine.groups.stats.holds import Hold
 from felixresp.engine.groups.stats.overview import GroupStatus, State
-from felixresp.engine.partitions import holds_up
+from felixresp.engine.partitions import holds_up, unexpected_wait
 from felixresp.engine.rates import MINUTES
 from felixresp.engine.streams.gaps import next_known
 from felixresp.engine.streams.stream import Stream
@@ -31,6 +31,8 @@ class StreamRow:
         "held_up",
         "holds",
         "in_progress",
+        "is_full",
+        "is_full_of_paused_jobs",
         "needs_attention",
         "oldest_ms",
         "overdue_run_ms",
@@ -40,6 +42,8 @@ class StreamRow:
         "routine_retries",
         "state",
         "stream",
+        "trimmed_hour",
+        "unexpected_wait_ms",
         "waiting",
     )  # fmt: skip
 
@@ -54,6 +58,8 @@ class StreamRow:
         # Of ``retrying``: of paused keys, and in groups with a failing-ms of 0.
         self.routine_retries = 0
         self.paused_keys = self.paused_jobs = 0
+        self.trimmed_hour = self.unexpected_wait_ms = 0
+        self.is_full, self.is_full_of_paused_jobs = _is_full_itself(stream), False
         self.oldest_ms, self.finished_rate = 0, 0.0
         self.groups: list[GroupStatus] = []
         self.holds: list[Hold | None] = []
@@ -82,10 +88,20 @@ class StreamRow:
             self.routine_retries += group.paused_keys.retrying
         else:
             self.routine_retries += group.delayed
+
         self.paused_keys += group.paused_keys.keys
         self.paused_jobs += group.paused_keys.jobs
+        self.is_full |= group.is_full
+        self.is_full_of_paused_jobs |= group.is_full_of_paused_jobs
+        # A trim deletes the same jobs for every group.
+        self.trimmed_hour = max(self.trimmed_hour, group.trimmed_hour)
+
         self.first_wait_ms = max(self.first_wait_ms, group.first_wait_ms)
+        late_ms = group.group.settings.group_late_ms
+        wait_ms = unexpected_wait(group.first_wait_ms, late_ms)
+        self.unexpected_wait_ms = max(self.unexpected_wait_ms, wait_ms)
         self.overdue_run_ms = max(self.overdue_run_ms, group.overdue_run_ms)
+
         self.dead_letters += group.dead_letters
         if group.oldest_ms:
             self.oldest_ms = min(self.oldest_ms or group.oldest_ms, group.oldest_ms)
@@ -105,6 +121,7 @@ class StreamRow:
             self.oldest_ms = max((first >> 64) - ahead_ms, 1)
             if timed := first_timed(self.stream):
                 self.first_wait_ms = max(now_ms + ahead_ms - (timed >> 64), 0)
+                self.unexpected_wait_ms = self.first_wait_ms
 
     def add_hour(self, finished: Sequence[int]) -> None:
         """Use the per-minute counts of the group that finished the fewest entries."""
@@ -121,6 +138,14 @@ class StreamRow:
         return sorted(self.groups, key=_group_order)[:_GROUPS_MAX]
 
 
+def _is_full_itself(stream: Stream) -> bool:
+    """Whether MAX-BACKLOG refuses jobs because of those that are in no group: the
+    scheduled ones, or all if the stream has no group."""
+    scheduled = 0 if stream.schedule is None else stream.schedule.length
+    unread = 0 if stream.groups else stream.length
+    return 0 < stream.settings.max_backlog <= max(scheduled, unread)
+
+
 def _group_order(group: GroupStatus) -> tuple[int, int, bytes]:
     return group.state, -group.waiting, group.group.name
 
@@ -133,6 +158,8 @@ class Sums:
         self.waiting = self.in_progress = self.dead_letters = self.oldest_ms = 0
         self.added_rate = self.finished_rate = 0.0
         self.scheduled = self.first_wait_ms = self.overdue_run_ms = 0
+        self.unexpected_wait_ms = self.trimmed_hour = 0
+        self.full_backlogs = self.paused_backlogs = 0
 
     def add(self, row: StreamRow) -> None:
         self.streams += 1
@@ -143,7 +170,11 @@ class Sums:
         self.in_progress += row.in_progress
         self.dead_letters += row.dead_letters
         self.first_wait_ms = max(self.first_wait_ms, row.first_wait_ms)
+        self.unexpected_wait_ms = max(self.unexpected_wait_ms, row.unexpected_wait_ms)
         self.overdue_run_ms = max(self.overdue_run_ms, row.overdue_run_ms)
+        self.trimmed_hour += row.trimmed_hour
+        self.full_backlogs += int(row.is_full)
+        self.paused_backlogs += int(row.is_full_of_paused_jobs)
         if row.stream.schedule is not None:
             self.scheduled += row.stream.schedule.length
         self.added_rate += row.added_rate

@@ -115,7 +115,7 @@ class _Overview:
                 merged[name] = replies.array(rows)
             elif name == b"lists":
                 merged[name] = yield from self._lists(answers, values)
-            else:
+            elif len(values) == len(answers):  # An older shard lacks newer totals.
                 merged[name] = _add(name, values, client.resp)
         if self._is_partial:
             missing = [id_ for id_ in ids if id_ not in answers]

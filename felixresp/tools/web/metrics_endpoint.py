@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from aiohttp import web
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.shards import Shard, ask_shards
+from felixresp.diagnosis.overview import Stream
 from felixresp.tools.queries.overview import ask_overview
+from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.web.access.login import Login
 from felixresp.tools.web.backend import SignedOut, Unreachable
-from felixresp.tools.web.metrics import exposition, overview_options
+from felixresp.tools.web.metrics import (
+    WORST,
+    exposition,
+    may_lack_partitions,
+    overview_options,
+)
 
 
 class MetricsEndpoint:
@@ -20,6 +29,7 @@ class MetricsEndpoint:
 
     async def metrics(self, request: web.Request) -> web.Response:
         replies = []
+        queues: Sequence[Stream] = ()
         shards: list[Shard] = []
         try:
             async with self._login.basic_auth(request) as server:
@@ -28,6 +38,9 @@ class MetricsEndpoint:
                     replies = [await server.ask("INFO")]
                     for options in self._overviews:
                         replies.append(await server.run(ask_overview(*options)))
+                    # Otherwise a queue's unlisted partitions would fire a second alert.
+                    if may_lack_partitions(replies[1]):
+                        queues = (await server.run(ask_queues("COUNT", WORST))).rows
         except SignedOut:
             headers = {"WWW-Authenticate": 'Basic realm="felixresp"'}
             return web.Response(
@@ -38,5 +51,5 @@ class MetricsEndpoint:
         except Unreachable:
             replies, shards = [], []  # Reported as felixresp_up 0.
         accept = request.headers.get("Accept", "")
-        body, content_type = exposition(replies, accept, shards)
+        body, content_type = exposition(replies, accept, shards, queues)
         return web.Response(body=body, headers={"Content-Type": content_type})

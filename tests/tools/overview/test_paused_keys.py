@@ -132,7 +132,7 @@ def test_a_backlog_full_of_paused_jobs_is_not_called_healthy(tools):
     Stage(tools, "key-field k")
     tools.ask("XCFGSET s MAX-BACKLOG 3", "XGROUP PAUSEKEY s g a", "XGROUP KEYS s g")
 
-    assert headlines(tools) == ["1 queue, with a full backlog"] * 3
+    assert headlines(tools, 3) == ["1 queue, with a full backlog"] * 3
     assert all("refused" in text for text in details(tools))
 
 

@@ -7,6 +7,7 @@ import pytest
 from felixresp.engine.rates import MINUTE_MS
 from tests.commands.clock import ClockedDriver
 from tests.commands.groups.test_xoverview import add, finish, group, overview
+from tests.support.replies import as_dict
 
 
 def started(settings):
@@ -87,3 +88,19 @@ def test_deliverable_is_what_another_worker_gets(settings, deliverable):
     assert group(driver)["deliverable"] == deliverable
     driver.script("XPOLL s g b COUNT 100")
     assert group(driver)["in-work"] == 1 + deliverable
+
+
+@pytest.mark.parametrize("ending", ["FAIL", "SILENT SUSPEND"])
+def test_a_job_that_is_due_counts_in_the_lag_without_any_worker(ending):
+    """So KEDA starts a pod for a retry or a sleeping workflow."""
+    clocked, driver = started("")
+    mode, _, suspend = ending.partition(" ")
+    driver.script("XADD s 1-0 f v\n XPOLL s g a")
+    driver.script(f"XNACK s g {mode} IDS 1 1-0 DELAY {MINUTE_MS} {suspend}")
+
+    def lag():
+        return as_dict(driver.show("XINFO GROUPS s")[0])["lag"]
+
+    assert lag() == 0
+    clocked.advance(MINUTE_MS)
+    assert lag() == 1

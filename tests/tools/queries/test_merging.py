@@ -6,7 +6,14 @@ from dataclasses import dataclass, make_dataclass
 
 import pytest
 
-from felixresp.diagnosis.merging import Earliest, Highest, Kept, Summed, merged
+from felixresp.diagnosis.merging import (
+    Earliest,
+    Highest,
+    Kept,
+    Summed,
+    merged,
+    rules_of,
+)
 from felixresp.diagnosis.overview import Group, Overview, Stream
 from felixresp.tools.queries.details import Description, Hour, Measured
 from felixresp.tools.queries.queues.keys import KeyRow
@@ -34,8 +41,7 @@ def test_a_number_without_a_rule_is_refused(number):
 
 
 @pytest.mark.parametrize(
-    "row",
-    [Group(), Stream(), Overview(), Description(), Measured(), Hour(), KeyRow(b"k")],
+    "kind", [Group, Stream, Overview, Description, Measured, Hour, KeyRow]
 )
-def test_every_number_of_a_reply_has_a_rule(row):
-    assert type(merged(row, [row])) is type(row)
+def test_every_number_of_a_reply_has_a_rule(kind):
+    assert rules_of(kind)

@@ -35,6 +35,7 @@ class Activity:
         "resumed_ms",
         "skipped",
         "tasks",
+        "trimmed",
         "trimmed_running",
         "unchecked_reads",
     )  # fmt: skip
@@ -59,6 +60,8 @@ class Activity:
         self.tasks: dict[bytes, Task] | None = None  # None until a job has a name.
         # Until then few XREADGROUPs look for one. So many more do not.
         self.unchecked_reads = 0
+        # Unfinished entries that trims have deleted, by the number of the minute.
+        self.trimmed: dict[int, int] | None = None
         self.trimmed_running: set[EntryID] | None = None  # See trim_losses.py.
         self._finished_at_sample = 0
         self._lapses_logged_ms = 0

@@ -24,6 +24,7 @@ from felixresp.engine.groups.stats.joint_deaths import (
 )
 from felixresp.engine.groups.stats.paused_keys import count_paused, paused_number
 from felixresp.engine.groups.stats.refetches import refetched_job
+from felixresp.engine.groups.stats.trim_losses import trimmed_in_last_hour
 from felixresp.engine.groups.stats.trouble import failing, longest_run, oldest_pending
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.partitions import LONG_WAIT_MS
@@ -32,6 +33,7 @@ from felixresp.engine.streams.gaps import next_known
 from felixresp.job_format import GROUP, relayed_key
 
 if TYPE_CHECKING:
+    from felixresp.engine.groups.consumers.handouts import Consumer
     from felixresp.engine.groups.dlq.dead_letter_rate import DeadLetterRate
     from felixresp.engine.groups.group import Group
 
@@ -147,14 +149,14 @@ class GroupStatus:
         paused = self.paused_keys = count_paused(group)
         # The waiting entries that can make the group need attention.
         self.unpaused = max(self.waiting - paused.waiting - paused.unseen, 0)
-        self.new_ms = now_ms  # When the first new entry was added, unless it is paused.
-        self.first_wait_ms = 0
+        # new_ms is when the first new entry was added, unless it is paused.
+        self.new_ms, self.first_wait_ms = now_ms, 0
         if self.unread > 0:
             since_ms = waits_since_ms(group, ahead_ms) or now_ms
             self.first_wait_ms = max(now_ms - since_ms, 0)
             new = first_new(group)
-            new_ms = since_ms if paused.keys else (new >> 64) - ahead_ms
-            self.new_ms = _unless_in_future(new_ms, now_ms)
+            added_ms = _unless_in_future((new >> 64) - ahead_ms, now_ms)
+            self.new_ms = since_ms if paused.keys else added_ms
             oldest = min(oldest, new) if oldest else new
         # When the oldest unfinished entry that is not suspended was added, or 0.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
@@ -187,6 +189,21 @@ class GroupStatus:
         if self.state == State.PAUSED:
             return self.waiting > 0
         return self.state < State.PAUSED
+
+    @property
+    def trimmed_hour(self) -> int:
+        return trimmed_in_last_hour(self.group, self._now_ms)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the group's backlog has reached MAX-BACKLOG."""
+        backlog = self.waiting + self.in_progress + self.delayed + self.suspended
+        return 0 < self.group.stream.settings.max_backlog <= backlog
+
+    @property
+    def is_full_of_paused_jobs(self) -> bool:
+        """Whether paused keys alone reach MAX-BACKLOG, so no worker can make room."""
+        return 0 < self.group.stream.settings.max_backlog <= self.paused_keys.jobs
 
     @property
     def advised_timeout_ms(self) -> int:
@@ -227,9 +244,9 @@ class GroupStatus:
     def _needs_expiry(self) -> bool:
         """Whether old entries of paused keys keep the backlog full. Only a poll expires
         them, and no new job can come to make an autoscaler start a worker."""
-        group, age_ms = self.group, self.group.settings.group_max_age_ms
-        is_full = 0 < group.stream.settings.max_backlog <= self.paused_keys.jobs
-        return is_full and 0 < age_ms < self._now_ms - self.oldest_ms
+        age_max_ms = self.group.settings.group_max_age_ms
+        has_expired = 0 < age_max_ms < self._now_ms - self.oldest_ms
+        return self.is_full_of_paused_jobs and has_expired
 
     def since_ms(self, now_ms: int) -> int:
         """When the group entered its current state; 0 if unknown."""
@@ -345,8 +362,14 @@ class GroupStatus:
         # A hung worker shows by the first wait. Without one, it must show here.
         if not self.first_wait_ms and now_ms >= self.longest_ms + LONG_WAIT_MS:
             return False
-        consumers = self.group.consumers.values()
-        return any(each.pending and each.is_connected for each in consumers)
+        return any(map(self._is_busy, self.group.consumers.values()))
+
+    def _is_busy(self, consumer: Consumer) -> bool:
+        """A worker whose recovery loop goes on without a poll is not held up by a job:
+        it has stopped reading."""
+        activity = self.group.activity
+        recovers = consumer.seen_ms >= activity.last_recovery_ms > activity.last_poll_ms
+        return consumer.pending > 0 and consumer.is_connected and not recovers
 
     def _may_wait_in_outbox(self, now_ms: int) -> bool:
         """Whether an outbox feeds the queue, and its workers are gone. The relay runs

@@ -1,4 +1,5 @@
-"""Log the unfinished jobs that a trim deletes. In doubt the count is too low.
+"""Count and log the unfinished jobs that a trim deletes. In doubt the count is
+too low.
 
 A waiting job counts at once. A running one counts only if its group drops it: until
 then its worker can still acknowledge it. Dead letters were logged when they died.
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.errors import NotResident
 from felixresp.engine.group_log import Events
 from felixresp.engine.ids import EntryID
+from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import count_taken, may_be_gone
 
 if TYPE_CHECKING:
@@ -58,7 +60,7 @@ class TrimLosses:
             else:
                 lost += 1
         if lost:
-            group.ledger.group_log.count(group, _TRIMMED, lost)
+            _count_lost(group, lost)
 
 
 def trim_below(stream: Stream, before: EntryID) -> int:
@@ -83,7 +85,26 @@ def log_dropped(group: Group, ids: Sequence[EntryID]) -> None:
     running = group.activity.trimmed_running
     if running and (lost := running.intersection(ids)):
         running -= lost
-        group.ledger.group_log.count(group, _TRIMMED, len(lost))
+        _count_lost(group, len(lost))
+
+
+def trimmed_in_last_hour(group: Group, now_ms: int) -> int:
+    by_minute, minute = group.activity.trimmed, now_ms // MINUTE_MS
+    if by_minute is None:
+        return 0
+    return sum([lost for at, lost in by_minute.items() if at >= minute - MINUTES])
+
+
+def _count_lost(group: Group, lost: int) -> None:
+    ledger = group.ledger
+    ledger.counts["entries_trimmed"] += lost
+    ledger.group_log.count(group, _TRIMMED, lost)
+
+    by_minute, minute = group.activity.trimmed or {}, ledger.now_ms // MINUTE_MS
+    by_minute[minute] = by_minute.get(minute, 0) + lost
+    if len(by_minute) > MINUTES + 1:
+        del by_minute[min(by_minute)]
+    group.activity.trimmed = by_minute
 
 
 def _may_need(group: Group, last: EntryID) -> bool:

@@ -10,6 +10,7 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named, read_map
 from felixresp.client.round_trips import RoundTrips
 from felixresp.tools.display.explanations import entry_state, oldest_title
+from felixresp.tools.display.group_settings import setting_rows
 from felixresp.tools.display.scheduling import held_by, stream_settings
 from felixresp.tools.queries.details import Worker
 from felixresp.tools.queries.jobs import Job
@@ -22,7 +23,6 @@ from felixresp.tools.queries.queues.groups import (
 from felixresp.tools.queries.queues.lease_advice import advise_leases
 from felixresp.tools.queries.queues.schedules import read_schedules
 from felixresp.tools.queries.text_replies import as_bytes
-from felixresp.tools.web.queue_page.settings import settings
 from felixresp.tools.web.queue_view import QueueView
 from felixresp.tools.web.visit import Visit
 
@@ -43,7 +43,7 @@ async def read_panels(visit: Visit, queue: QueueView, skip: int) -> Mapping[str,
     with suppress(ReplyError):
         panels["groups"] = await _unlisted_groups(visit, queue)
     if queue.described:
-        panels["settings"] = settings(as_description(queue.described))
+        panels["settings"] = setting_rows(queue.described, with_retries=True)
         panels["lease_advice"] = advise_leases(queue.described, queue.now)
         with suppress(ReplyError):
             panels["workers"] = await run(_workers(queue, skip, visit.name("worker")))

@@ -1,0 +1,132 @@
+"""No headline says "healthy" while trims delete jobs or a full backlog refuses them."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.commands.groups.test_xoverview import add, finish, group, overview
+from tests.tools.overview.test_one_diagnosis import (
+    HOUR_MS,
+    MINUTE_MS,
+    Stage,
+    details,
+    doctor,
+    headlines,
+    server,  # noqa: F401 (a fixture)
+)
+from tests.tools.overview.test_states import started
+
+
+def overviews(tools, status=0):
+    return tools.call("queues", status), " ".join(doctor(tools)), tools.page("/").text
+
+
+def crowd_out(tools):
+    """Add 60 busy queues, which come first in every table."""
+    for number in range(60):
+        Stage(tools, jobs=10, key=f"busy{number}").poll()
+
+
+def test_trimmed_jobs_count_for_an_hour():
+    clocked, driver = started("")
+    for _ in range(3):
+        add(driver, 5)
+        finish(driver, 1)
+        driver.script("XTRIM s MAXLEN 0")
+        clocked.advance(30 * MINUTE_MS)
+    assert group(driver)["trimmed-hour"] == overview(driver)["trimmed-hour"] == 8
+
+    clocked.advance(MINUTE_MS)
+    assert (group(driver)["trimmed-hour"], group(driver)["state"]) == (4, "idle")
+    clocked.advance(30 * MINUTE_MS)
+    assert overview(driver)["trimmed-hour"] == 0
+
+
+def test_a_buffer_that_loses_for_hours_keeps_only_the_last_one():
+    clocked, driver = started("")
+    for _ in range(200):
+        clocked.advance(MINUTE_MS)
+        driver.script("XADD s MAXLEN 0 * f v")
+
+    assert group(driver)["trimmed-hour"] == 61
+    assert len(driver.keyspace.get(0, b"s").groups[b"g"].activity.trimmed) == 61
+
+
+def test_a_job_that_two_groups_lose_counts_once_in_the_total():
+    _, driver = started("")
+    driver.script("XGROUP CREATE s other 0")
+    add(driver, 3)
+    finish(driver, 1)
+
+    driver.script("XTRIM s MAXLEN 0")
+
+    assert overview(driver)["trimmed-hour"] == 3
+
+
+@pytest.mark.slow
+def test_a_trim_is_named_for_an_hour_and_changes_no_status(tools):
+    before = tools.metrics()["trimmed_entries_total"]
+    stage = Stage(tools, jobs=7)
+    tools.ask("XTRIM s MAXLEN 0")
+
+    assert headlines(tools) == ["1 queue, with 7 unfinished jobs trimmed"] * 3
+    for text in (*details(tools), *overviews(tools)):
+        assert "7 unfinished jobs were trimmed in the last hour" in text
+    assert all(re.search("XCFGSET '?s'? RETENTION ACKED", t) for t in details(tools))
+    assert tools.metrics()["trimmed_entries_total"] == before + 7
+    assert tools.metrics()["queue_recently_trimmed_entries s"] == 7
+
+    stage.wait(HOUR_MS + MINUTE_MS)
+    assert headlines(tools) == ["1 queue is healthy"] * 3
+
+
+@pytest.mark.slow
+def test_a_trim_is_named_among_many_busier_queues(tools):
+    crowd_out(tools)
+    Stage(tools, jobs=1)
+    tools.ask("XTRIM s MAXLEN 0")
+
+    assert headlines(tools) == ["61 queues, with 1 unfinished job trimmed"] * 3
+    assert all("1 unfinished job was trimmed" in text for text in overviews(tools))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("lines", "note"),
+    [
+        (("XGROUP CREATE s g 0 MKSTREAM", "XADD s * f v"), "is at its limit of 1"),
+        (("XADD s * f v",), "is at its limit of 1"),
+        (
+            (
+                "XGROUP CREATE s g 0 MKSTREAM",
+                "XCFGSET s DUE-FIELD at",
+                "XADD s * at +9000000",
+            ),
+            "so XADD with a due time is refused",
+        ),
+    ],
+)
+def test_a_full_backlog_is_named_among_many_busier_queues(tools, lines, note):
+    crowd_out(tools)
+    tools.ask(*lines, "XCFGSET s MAX-BACKLOG 2")
+    assert headlines(tools) == ["All 61 queues are healthy"] * 3
+
+    tools.ask("XCFGSET s MAX-BACKLOG 1")
+
+    assert headlines(tools) == ["61 queues, with a full backlog"] * 3
+    for text in (*details(tools), *overviews(tools)):
+        assert text.count(note) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("keys", "status"), [("aab", 0), ("aaa", 3)])
+def test_the_status_is_3_only_if_no_worker_can_make_room(tools, keys, status):
+    crowd_out(tools)
+    Stage(tools, "key-field k", jobs=0)
+    tools.ask("XCFGSET s MAX-BACKLOG 3", "XGROUP PAUSEKEY s g a")
+    tools.ask(*(f"XADD s * k {key}" for key in keys), "XGROUP KEYS s g")
+
+    assert headlines(tools, status) == ["61 queues, with a full backlog"] * 3
+    assert '"full_backlogs": 1' in tools.call("queues --json", status)
