@@ -2,112 +2,201 @@
 groups:
   - name: queues
     rules:
+      # An alert about a state has the label "queue", and times each queue by itself. But only 20 streams have
+      # series. If others are in that state, or were during the alert's delay, the alert also times the count of
+      # all streams in that state, without the label. The window of max_over_time is a minute less than the delay.
+      - record: felixresp:unlisted_streams
+        expr: felixresp_streams - (sum without (queue) (felixresp_queue_state) or felixresp_streams * 0)
+      - record: felixresp:unlisted_unconsumed_lists
+        expr: >-
+          felixresp_lists_unconsumed
+          - (count without (list) (felixresp_list_unconsumed_since_timestamp_seconds > 0) or felixresp_lists_unconsumed * 0)
+      # A server of 0.9.0 has only the first wait.
+      - record: felixresp:longest_wait_seconds
+        expr: felixresp_unexpected_wait_seconds or felixresp_first_wait_seconds
+
       - alert: QueueStandsStill
-        expr: felixresp_streams{state=~"full|stuck"} > 0
+        expr: >-
+          sum without (state) (
+            felixresp_queue_state{state=~"full|stuck"}
+            or felixresp_streams{state=~"full|stuck"} > 0 and max_over_time(felixresp:unlisted_streams[1m]) > 0
+          )
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Queues on {{ $labels.instance }} that deliver no new jobs ({{ $labels.state }}): {{ $value }}"
+          summary: 'No new jobs are delivered in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
           description: >-
-            felixresp queues lists them.
-            full: the dead-letter queue is full; redrive or discard dead letters.
-            stuck: too many jobs were acknowledged after the oldest unfinished one; inspect it with XEXPLAIN.
+            felixresp queues says why.
+            DLQ full: redrive or discard dead letters.
+            Stalled: too many jobs were acknowledged after the oldest unfinished one; inspect it with XEXPLAIN.
       - alert: BreakerOpen
-        expr: felixresp_streams{state="breaker"} > 0
+        expr: >-
+          sum without (state) (
+            felixresp_queue_state{state="breaker"}
+            or felixresp_streams{state="breaker"} > 0 and max_over_time(felixresp:unlisted_streams[4m]) > 0
+          )
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Queues on {{ $labels.instance }} with an open circuit breaker: {{ $value }}"
+          summary: 'The circuit breaker is open in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
           description: >-
-            Their jobs keep failing, so only single probes are delivered. felixresp queues lists them, and
-            felixresp explain shows a failure. Fix its cause: the first acknowledged job closes the breaker.
+            Jobs keep failing, so only single probes are delivered. felixresp explain shows a failure.
+            Fix its cause: the first acknowledged job closes the breaker.
       - alert: NobodyWorks
-        expr: felixresp_streams{state=~"unread|nogroup"} > 0
+        expr: >-
+          sum without (state) (
+            felixresp_queue_state{state=~"unread|nogroup"}
+            or felixresp_streams{state=~"unread|nogroup"} > 0 and max_over_time(felixresp:unlisted_streams[4m]) > 0
+          )
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Queues on {{ $labels.instance }} with waiting jobs and no workers ({{ $labels.state }}): {{ $value }}"
+          summary: 'Jobs wait without workers in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
           description: >-
-            felixresp queues lists them. Check that their workers are running and polling the right group.
+            felixresp queues has the details. Check that the workers are running and polling the right group.
             A queue that an outbox feeds may look empty: without workers, its jobs stay in the table.
       - alert: ListNotConsumed
-        expr: felixresp_lists_unconsumed > 0
+        expr: >-
+          felixresp_list_unconsumed_since_timestamp_seconds > 0
+          or felixresp_lists_unconsumed > 0 and max_over_time(felixresp:unlisted_unconsumed_lists[9m]) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "Lists on {{ $labels.instance }} with waiting jobs that no worker takes: {{ $value }}"
+          summary: 'No worker takes the jobs of {{ or $labels.list "unlisted lists" }} on {{ $labels.instance }}'
           description: >-
-            felixresp queues lists them. Check that the framework's workers are running and read these queues.
+            felixresp queues has the details. Check that the framework's workers are running and read this queue.
             Add a list that is no queue to the setting ignored-lists.
+      - alert: ListFallsBehind
+        # The list grows, and holds over an hour of work. The rate is an average, since a job may take minutes.
+        expr: >-
+          felixresp_list_elements / (avg_over_time(felixresp_list_removed_per_second[15m]) > 0) > 3600
+          and delta(felixresp_list_elements[10m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The list {{ $labels.list }} on {{ $labels.instance }} grows, and holds {{ $value | humanizeDuration }} of work"
+          description: "Start more of the framework's workers, or check why jobs are slow."
       - alert: JobOverdue
-        expr: felixresp_streams{state="overdue"} > 0
+        expr: >-
+          sum without (state) (
+            felixresp_queue_state{state="overdue"}
+            or felixresp_streams{state="overdue"} > 0 and max_over_time(felixresp:unlisted_streams[4m]) > 0
+          )
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Queues on {{ $labels.instance }} where a job runs too long while others wait: {{ $value }}"
+          summary: 'A job runs too long while others wait in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
           description: >-
             felixresp explain names the job and its worker. If the job hangs, stop the worker.
             If jobs may take this long, raise the group's overdue-ms.
       - alert: JobsKeepFailing
-        # A worse state can hide this one.
+        # A worse state can hide this one, so groups count too. label_replace turns a partition's key into its queue.
         expr: >-
-          count by (instance) (felixresp_group_failing_since_timestamp_seconds > 0)
-          or sum by (instance) (felixresp_streams{state="failing"}) > 0
+          sum without (state, stream, group) (
+            felixresp_queue_state{state="failing"}
+            or label_replace(felixresp_group_failing_since_timestamp_seconds > 0,
+              "queue", "$1$2", "stream", "([^{]+):[{][0-9]+[}]|(.*)")
+            or felixresp_streams{state="failing"} > 0 and max_over_time(felixresp:unlisted_streams[14m]) > 0
+          )
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Jobs on {{ $labels.instance }} keep failing, and are still being retried"
-          description: "felixresp queues lists the queues, and felixresp explain the exceptions. Fix the cause before the jobs run out of attempts."
+          summary: 'Jobs keep failing, and are still being retried, in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          description: "felixresp queues and felixresp explain show the exceptions. Fix the cause before the jobs run out of attempts."
       - alert: WorkPilesUp
-        expr: felixresp_streams{state=~"behind|cap"} > 0
+        expr: >-
+          sum without (state) (
+            felixresp_queue_state{state=~"behind|cap"}
+            or felixresp_streams{state=~"behind|cap"} > 0 and max_over_time(felixresp:unlisted_streams[14m]) > 0
+          )
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Queues on {{ $labels.instance }} with a growing backlog ({{ $labels.state }}): {{ $value }}"
+          summary: 'The backlog grows in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
           description: >-
-            felixresp queues lists them.
-            behind: start more workers. cap: the group has reached max-in-flight.
+            felixresp queues says why.
+            Falling behind: start more workers. At limit: the group has reached max-in-flight.
       - alert: QueueLate
         # Only groups that have late-ms get this state.
-        expr: felixresp_streams{state="late"} > 0
+        expr: >-
+          sum without (state) (
+            felixresp_queue_state{state="late"}
+            or felixresp_streams{state="late"} > 0 and max_over_time(felixresp:unlisted_streams[4m]) > 0
+          )
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Queues on {{ $labels.instance }} whose jobs wait for longer than late-ms: {{ $value }}"
-          description: "felixresp queues lists them, with the time that each backlog takes. felixresp explain says what helps."
+          summary: 'Jobs wait for longer than late-ms in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          description: "felixresp queues shows how long the backlog takes. felixresp explain says what helps."
       - alert: JobsWaitLong
         # Retries, redrives, sleeping workflows, scheduled jobs, paused groups and paused keys do not count.
-        expr: felixresp_first_wait_seconds > 3600
+        expr: >-
+          felixresp_queue_unexpected_wait_seconds > 3600
+          or felixresp:longest_wait_seconds > 3600 and max_over_time(
+            (felixresp:longest_wait_seconds > 3600 unless ignoring (queue) felixresp_queue_unexpected_wait_seconds > 3600)[9m:]
+          )
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "A job on {{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its first delivery"
+          summary: 'A job has waited {{ $value | humanizeDuration }} for its first delivery in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
           description: >-
-            felixresp queues names the queue. Start more workers, or raise the limit that holds the jobs back.
-            If jobs may wait this long, raise this alert's threshold, and set late-ms on the queues where they may not.
+            Start more workers, or raise the limit that holds the jobs back: felixresp queues names it.
+            If the queue's jobs may wait this long, say so with the group's late-ms.
       - alert: PausedAndForgotten
         # A stream has the state of its worst group, which can hide a paused one.
         expr: >-
-          count by (instance) (felixresp_group_state{state="paused"}) > 0
-          or sum by (instance) (felixresp_streams{state="paused"}) > 0
+          sum without (state, stream, group) (
+            felixresp_queue_state{state="paused"}
+            or label_replace(felixresp_group_state{state="paused"},
+              "queue", "$1$2", "stream", "([^{]+):[{][0-9]+[}]|(.*)")
+            or felixresp_streams{state="paused"} > 0 and max_over_time(felixresp:unlisted_streams[59m]) > 0
+          )
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Groups on {{ $labels.instance }} have been paused for an hour"
-          description: "felixresp queues lists them. Resume them with XGROUP RESUME."
+          summary: 'A group has been paused for an hour in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          description: "felixresp queues names the group. Resume it with felixresp resume."
       - alert: DeadLettersPileUp
-        expr: felixresp_streams{state="overfull"} > 0
+        expr: >-
+          sum without (state) (
+            felixresp_queue_state{state="overfull"}
+            or felixresp_streams{state="overfull"} > 0 and max_over_time(felixresp:unlisted_streams[14m]) > 0
+          )
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Queues on {{ $labels.instance }} that go on beyond max-dead-letters: {{ $value }}"
-          description: "felixresp queues lists them. Redrive or discard dead letters: these queues stop when memory is short."
+          summary: 'Dead letters pile up beyond max-dead-letters in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          description: "Redrive or discard dead letters: such a queue stops when memory is short."
       - alert: JobsDie
-        expr: sum by (instance, cause) (increase(felixresp_dead_entries_total[15m])) > 10
+        # With shards the counter is a sum, which falls when a shard restarts: increase() would take all of it for new.
+        # The number of dead letters survives a restart, so it shows the jobs that die before the next scrape.
+        expr: >-
+          sum by (instance, cause) (
+            increase(felixresp_dead_entries_total[15m]) unless on (instance) felixresp_shard_up
+            or felixresp_dead_entries_total - min_over_time(felixresp_dead_entries_total[15m])
+          ) > 0
+          or on (instance) sum by (instance) (felixresp_dead_letters - min_over_time(felixresp_dead_letters[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value | printf "%.0f" }} jobs on {{ $labels.instance }} moved to a dead-letter queue in 15 minutes'
-          description: "felixresp queues shows the queues, and felixresp dead list the reasons. Fix the cause, then run felixresp dead redrive."
+          summary: 'Jobs on {{ $labels.instance }} that moved to a dead-letter queue in 15 minutes: {{ $value | printf "%.0f" }}'
+          description: >-
+            {{ range printf "felixresp_queue_state{instance=%q, state='dying'}" $labels.instance | query -}}
+            {{ .Labels.queue }} has new dead letters. {{ end -}}
+            felixresp dead list shows the reasons. Fix the cause, then run felixresp dead redrive.
+      - alert: JobsTrimmed
+        # As in JobsDie, a shard's restart must not count.
+        expr: >-
+          (
+            increase(felixresp_trimmed_entries_total[15m]) unless on (instance) felixresp_shard_up
+            or felixresp_trimmed_entries_total - min_over_time(felixresp_trimmed_entries_total[15m])
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'Unfinished jobs on {{ $labels.instance }} that trims deleted in 15 minutes: {{ $value | printf "%.0f" }}'
+          description: >-
+            {{ range printf "felixresp_queue_recently_trimmed_entries{instance=%q}" $labels.instance | query -}}
+            {{ .Labels.queue }} has lost jobs. {{ end -}}
+            The server's log names every such stream. Raise the trim's limit, or keep unfinished jobs with XCFGSET and RETENTION ACKED.
       - alert: JobsRunTwice
         expr: rate(felixresp_lapsed_claims_while_connected_total[10m]) > 0
         for: 15m

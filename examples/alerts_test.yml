@@ -3,7 +3,7 @@ rule_files: [alerts.yml]
 evaluation_interval: 1m
 
 tests:
-  - name: each alert fires on its condition, and only after its delay
+  - name: each alert fires on its condition, and only after its delay, even if no queue is listed
     interval: 1m
     input_series:
       - {series: 'felixresp_up{instance="down"}', values: "1 1 0x120"}
@@ -22,7 +22,8 @@ tests:
       - {series: 'felixresp_streams{instance="a", state="late"}', values: "0 0 1x120"}
       - {series: 'felixresp_first_wait_seconds{instance="a"}', values: "0+60x120"}
       - {series: 'felixresp_streams{instance="a", state="paused"}', values: "0 0 1x120"}
-      - {series: 'felixresp_dead_entries_total{instance="a", cause="attempts"}', values: "0+5x120"}
+      - {series: 'felixresp_dead_entries_total{instance="a", cause="attempts"}', values: "0 0 1+5x120"}
+      - {series: 'felixresp_trimmed_entries_total{instance="a"}', values: "0 0 1+5x120"}
       - {series: 'felixresp_lapsed_claims_while_connected_total{instance="a"}', values: "0+1x120"}
       - {series: 'felixresp_unreadable_entries_total{instance="a"}', values: "0x60 9x60"}
       - {series: 'felixresp_commit_duration_seconds_bucket{instance="a", le="0.065536"}', values: "0+10x120"}
@@ -43,7 +44,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="QueueStandsStill"}', value: 1}
           - {labels: '{alertname="BreakerOpen"}', value: 1}
-          - {labels: '{alertname="NobodyWorks"}', value: 2}
+          - {labels: '{alertname="NobodyWorks"}', value: 1}
           - {labels: '{alertname="ListNotConsumed"}', value: 1}
           - {labels: '{alertname="JobOverdue"}', value: 1}
           - {labels: '{alertname="JobsKeepFailing"}', value: 2}
@@ -52,6 +53,7 @@ tests:
           - {labels: '{alertname="JobsWaitLong"}', value: 1}
           - {labels: '{alertname="PausedAndForgotten"}', value: 1}
           - {labels: '{alertname="JobsDie"}', value: 1}
+          - {labels: '{alertname="JobsTrimmed"}', value: 1}
           - {labels: '{alertname="JobsRunTwice"}', value: 1}
           - {labels: '{alertname="ServerDown"}', value: 1}
           - {labels: '{alertname="ShardDown"}', value: 1}
@@ -63,6 +65,287 @@ tests:
           - {labels: '{alertname="ServerBusy"}', value: 1}
           - {labels: '{alertname="LittleMemory"}', value: 1}
           - {labels: '{alertname="FewConnectionsLeft"}', value: 1}
+
+  # In each of these, the instance "bad" must fire and the instance "good" must not.
+  - name: QueueStandsStill fires once for a queue with partitions, but not while two queues take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="full"}', values: "2x2"}
+      - {series: 'felixresp_streams{instance="bad", state="full"}', values: "2x2"}
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="stuck"}', values: "2x2"}
+      - {series: 'felixresp_streams{instance="bad", state="stuck"}', values: "2x2"}
+      - {series: 'felixresp_queue_state{instance="good", queue="mail", state="full"}', values: "1x1 stale"}
+      - {series: 'felixresp_queue_state{instance="good", queue="sms", state="full"}', values: "_x2 1x1 stale"}
+      - {series: 'felixresp_streams{instance="good", state="full"}', values: "1x3 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="QueueStandsStill", instance="bad", queue="mail"}', value: 1}
+
+  - name: BreakerOpen fires once for a queue with partitions, but not while two queues take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="breaker"}', values: "2x5"}
+      - {series: 'felixresp_streams{instance="bad", state="breaker"}', values: "2x5"}
+      - {series: 'felixresp_queue_state{instance="good", queue="mail", state="breaker"}', values: "1x4 stale"}
+      - {series: 'felixresp_queue_state{instance="good", queue="sms", state="breaker"}', values: "_x5 1x4 stale"}
+      - {series: 'felixresp_streams{instance="good", state="breaker"}', values: "1x9 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="BreakerOpen", instance="bad", queue="mail"}', value: 1}
+
+  - name: NobodyWorks fires once for a queue with partitions, but not while two queues take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="unread"}', values: "2x5"}
+      - {series: 'felixresp_streams{instance="bad", state="unread"}', values: "2x5"}
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="nogroup"}', values: "2x5"}
+      - {series: 'felixresp_streams{instance="bad", state="nogroup"}', values: "2x5"}
+      - {series: 'felixresp_queue_state{instance="good", queue="mail", state="unread"}', values: "1x4 stale"}
+      - {series: 'felixresp_queue_state{instance="good", queue="sms", state="unread"}', values: "_x5 1x4 stale"}
+      - {series: 'felixresp_streams{instance="good", state="unread"}', values: "1x9 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="NobodyWorks", instance="bad", queue="mail"}', value: 1}
+
+  - name: JobOverdue fires once for a queue with partitions, but not while two queues take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="overdue"}', values: "2x5"}
+      - {series: 'felixresp_streams{instance="bad", state="overdue"}', values: "2x5"}
+      - {series: 'felixresp_queue_state{instance="good", queue="mail", state="overdue"}', values: "1x4 stale"}
+      - {series: 'felixresp_queue_state{instance="good", queue="sms", state="overdue"}', values: "_x5 1x4 stale"}
+      - {series: 'felixresp_streams{instance="good", state="overdue"}', values: "1x9 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="JobOverdue", instance="bad", queue="mail"}', value: 1}
+
+  - name: JobsKeepFailing fires once for a queue with partitions, but not while two queues take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="failing"}', values: "2x15"}
+      - {series: 'felixresp_streams{instance="bad", state="failing"}', values: "2x15"}
+      - {series: 'felixresp_queue_state{instance="good", queue="mail", state="failing"}', values: "1x14 stale"}
+      - {series: 'felixresp_queue_state{instance="good", queue="sms", state="failing"}', values: "_x15 1x14 stale"}
+      - {series: 'felixresp_streams{instance="good", state="failing"}', values: "1x29 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{alertname="JobsKeepFailing", instance="bad", queue="mail"}', value: 1}
+
+  - name: WorkPilesUp fires once for a queue with partitions, but not while two queues take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="behind"}', values: "2x15"}
+      - {series: 'felixresp_streams{instance="bad", state="behind"}', values: "2x15"}
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="cap"}', values: "2x15"}
+      - {series: 'felixresp_streams{instance="bad", state="cap"}', values: "2x15"}
+      - {series: 'felixresp_queue_state{instance="good", queue="mail", state="behind"}', values: "1x14 stale"}
+      - {series: 'felixresp_queue_state{instance="good", queue="sms", state="behind"}', values: "_x15 1x14 stale"}
+      - {series: 'felixresp_streams{instance="good", state="behind"}', values: "1x29 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{alertname="WorkPilesUp", instance="bad", queue="mail"}', value: 1}
+
+  - name: QueueLate fires once for a queue with partitions, but not while two queues take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="late"}', values: "2x5"}
+      - {series: 'felixresp_streams{instance="bad", state="late"}', values: "2x5"}
+      - {series: 'felixresp_queue_state{instance="good", queue="mail", state="late"}', values: "1x4 stale"}
+      - {series: 'felixresp_queue_state{instance="good", queue="sms", state="late"}', values: "_x5 1x4 stale"}
+      - {series: 'felixresp_streams{instance="good", state="late"}', values: "1x9 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="QueueLate", instance="bad", queue="mail"}', value: 1}
+
+  - name: PausedAndForgotten fires once for a queue with partitions, but not while two queues take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="paused"}', values: "2x60"}
+      - {series: 'felixresp_streams{instance="bad", state="paused"}', values: "2x60"}
+      - {series: 'felixresp_queue_state{instance="good", queue="mail", state="paused"}', values: "1x59 stale"}
+      - {series: 'felixresp_queue_state{instance="good", queue="sms", state="paused"}', values: "_x60 1x59 stale"}
+      - {series: 'felixresp_streams{instance="good", state="paused"}', values: "1x119 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 121m
+        exp_samples:
+          - {labels: '{alertname="PausedAndForgotten", instance="bad", queue="mail"}', value: 1}
+
+  - name: DeadLettersPileUp fires once for a queue with partitions, but not while two queues take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="overfull"}', values: "2x15"}
+      - {series: 'felixresp_streams{instance="bad", state="overfull"}', values: "2x15"}
+      - {series: 'felixresp_queue_state{instance="good", queue="mail", state="overfull"}', values: "1x14 stale"}
+      - {series: 'felixresp_queue_state{instance="good", queue="sms", state="overfull"}', values: "_x15 1x14 stale"}
+      - {series: 'felixresp_streams{instance="good", state="overfull"}', values: "1x29 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{alertname="DeadLettersPileUp", instance="bad", queue="mail"}', value: 1}
+
+  - name: ListNotConsumed names the list, and does not fire while two lists take turns
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_list_unconsumed_since_timestamp_seconds{instance="bad", list="celery"}', values: "1800000000x10"}
+      - {series: 'felixresp_lists_unconsumed{instance="bad"}', values: "1x10"}
+      - {series: 'felixresp_list_unconsumed_since_timestamp_seconds{instance="good", list="celery"}', values: "1800000000x9 0x10"}
+      - {series: 'felixresp_list_unconsumed_since_timestamp_seconds{instance="good", list="slow"}', values: "0x9 1800000000x9 0"}
+      - {series: 'felixresp_lists_unconsumed{instance="good"}', values: "1x19 0"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, list) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="ListNotConsumed", instance="bad", list="celery"}', value: 1}
+
+  - name: ListFallsBehind fires even if jobs take minutes, but not for a batch, a quick queue or a log
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_list_elements{instance="bad", list="celery"}', values: "100+5x30"}
+      - {series: 'felixresp_list_removed_per_second{instance="bad", list="celery"}', values: "0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0"}
+      - {series: 'felixresp_list_elements{instance="good", list="batch"}', values: "0 9000-60x29"}
+      - {series: 'felixresp_list_removed_per_second{instance="good", list="batch"}', values: "0 1x29"}
+      - {series: 'felixresp_list_elements{instance="good", list="quick"}', values: "100+5x30"}
+      - {series: 'felixresp_list_removed_per_second{instance="good", list="quick"}', values: "1x30"}
+      - {series: 'felixresp_list_elements{instance="good", list="log"}', values: "100+5x30"}
+      - {series: 'felixresp_list_removed_per_second{instance="good", list="log"}', values: "0x30"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, list) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ListFallsBehind", instance="bad", list="celery"}', value: 1}
+
+  - name: JobsWaitLong names the queue, and does not fire within late-ms
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_first_wait_seconds{instance="bad"}', values: "4000+60x20"}
+      - {series: 'felixresp_unexpected_wait_seconds{instance="bad"}', values: "4000+60x20"}
+      - {series: 'felixresp_queue_unexpected_wait_seconds{instance="bad", queue="mail"}', values: "4000+60x20"}
+      - {series: 'felixresp_first_wait_seconds{instance="good"}', values: "4000+60x20"}
+      - {series: 'felixresp_unexpected_wait_seconds{instance="good"}', values: "0x20"}
+      - {series: 'felixresp_queue_unexpected_wait_seconds{instance="good", queue="mail"}', values: "0x20"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="JobsWaitLong", instance="bad", queue="mail"}', value: 1}
+
+  - name: JobsDie fires for one new dead letter, but not for old ones
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_dead_entries_total{instance="bad", cause="attempts"}', values: "3x5 4x5"}
+      - {series: 'felixresp_dead_letters{instance="bad"}', values: "3x5 4x5"}
+      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="dying"}', values: "_x6 1x5"}
+      - {series: 'felixresp_dead_entries_total{instance="good", cause="attempts"}', values: "3x5 0x5"}
+      - {series: 'felixresp_dead_letters{instance="good"}', values: "3x11"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="JobsDie", instance="bad"}', value: 1}
+    alert_rule_test:
+      - alertname: JobsDie
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {instance: bad, cause: attempts, severity: warning}
+            exp_annotations:
+              summary: "Jobs on bad that moved to a dead-letter queue in 15 minutes: 1"
+              description: "mail has new dead letters. felixresp dead list shows the reasons. Fix the cause, then run felixresp dead redrive."
+
+  - name: JobsDie fires for a job that dies while a shard restarts, but not for the restart
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_shard_up{instance="bad", shard="0"}', values: "1x11"}
+      - {series: 'felixresp_dead_entries_total{instance="bad", cause="attempts"}', values: "5x5 4x5"}
+      - {series: 'felixresp_dead_letters{instance="bad"}', values: "5x5 6x5"}
+      - {series: 'felixresp_shard_up{instance="good", shard="0"}', values: "1x11"}
+      - {series: 'felixresp_dead_entries_total{instance="good", cause="attempts"}', values: "5x5 3x5"}
+      - {series: 'felixresp_dead_letters{instance="good"}', values: "5x11"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="JobsDie", instance="bad"}', value: 1}
+
+  - name: JobsTrimmed fires for one lost job, but not for a shard's restart
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_shard_up{instance="bad", shard="0"}', values: "1x11"}
+      - {series: 'felixresp_trimmed_entries_total{instance="bad"}', values: "5x5 6x5"}
+      - {series: 'felixresp_queue_recently_trimmed_entries{instance="bad", queue="mail"}', values: "_x6 1x5"}
+      - {series: 'felixresp_shard_up{instance="good", shard="0"}', values: "1x11"}
+      - {series: 'felixresp_trimmed_entries_total{instance="good"}', values: "5x5 3x5"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="JobsTrimmed", instance="bad"}', value: 1}
+    alert_rule_test:
+      - alertname: JobsTrimmed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: "Unfinished jobs on bad that trims deleted in 15 minutes: 1"
+              description: >-
+                mail has lost jobs. The server's log names every such stream.
+                Raise the trim's limit, or keep unfinished jobs with XCFGSET and RETENTION ACKED.
+
+  - name: a queue fires although 20 worse ones are listed in its place
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="a", queue="mail", state="dying"}', values: "20x60"}
+      - {series: 'felixresp_streams{instance="a", state="dying"}', values: "20x60"}
+      - {series: 'felixresp_streams{instance="a", state="paused"}', values: "1x60"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="PausedAndForgotten", instance="a"}', value: 1}
+
+  - name: a queue fires although it is listed only now and then
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_queue_state{instance="a", queue="mail", state="behind"}', values: "1x3 stale _ 1x3 stale _ 1x3 stale _ 1x3 stale _"}
+      - {series: 'felixresp_streams{instance="a", state="behind"}', values: "1x24"}
+      - {series: 'felixresp_queue_unexpected_wait_seconds{instance="a", queue="mail"}', values: "4000x3 stale _ 4000x3 stale _ 4000x3 stale _ 4000x3 stale _"}
+      - {series: 'felixresp_unexpected_wait_seconds{instance="a"}', values: "4000x24"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 23m
+        exp_samples:
+          - {labels: '{alertname="WorkPilesUp", instance="a"}', value: 1}
+          - {labels: '{alertname="JobsWaitLong", instance="a"}', value: 1}
+
+  - name: a failing or paused group fires once for its queue, although worse states hide it
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_group_failing_since_timestamp_seconds{instance="a", stream="mail:{0}", group="workers"}', values: "1800000000x60"}
+      - {series: 'felixresp_group_failing_since_timestamp_seconds{instance="a", stream="mail:{1}", group="workers"}', values: "1800000000x60"}
+      - {series: 'felixresp_queue_state{instance="a", queue="mail", state="failing"}', values: "1x60"}
+      - {series: 'felixresp_queue_state{instance="a", queue="mail", state="dying"}', values: "1x60"}
+      - {series: 'felixresp_group_state{instance="a", stream="log:{eu}", group="archive", state="paused"}', values: "1x60"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="JobsKeepFailing", instance="a", queue="mail"}', value: 1}
+          - {labels: '{alertname="PausedAndForgotten", instance="a", queue="log:{eu}"}', value: 1}
 
   - name: a paused group fires although another group of its stream is worse
     interval: 1m
