@@ -6,7 +6,7 @@ metadata:
 spec:
   scaleTargetRef:
     name: shop-workers
-  # Not 0: the backlog counts neither running nor retrying jobs.
+  # Not 0: the backlog does not count running jobs.
   minReplicaCount: 1
   maxReplicaCount: 20
   triggers:

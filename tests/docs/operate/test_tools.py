@@ -285,19 +285,36 @@ def test_the_probes_pass(shell):
     shell.check(MONITORING, "Liveness and readiness")
 
 
-def test_autoscaling_counts_only_what_workers_can_run(shop, shell):
+@needs("promtool")
+def test_autoscaling_counts_only_what_workers_can_run(shop, shell, tmp_path):
     shop.every_state()
     shop.redis.lpush("celery", *range(350))
 
-    def value(query):
+    def check(query, value):
+        """Prometheus itself answers the query, from one scrape."""
         lines = shell.run("curl -s http://127.0.0.1:8379/metrics").splitlines()
-        values = dict(line.rsplit(" ", 1) for line in lines if line)
-        return sum(float(values[x]) for x in re.findall(r"\w+{.*?}", query))
+        pairs = [line.rsplit(" ", 1) for line in lines if line.startswith("felixresp")]
+        series = [{"series": name, "values": text} for name, text in pairs]
+        expected = {"expr": f"sum({query})", "exp_samples": [{"value": value}]}
+        test = {
+            "interval": "1m",
+            "input_series": series,
+            "promql_expr_test": [expected],
+        }
+        file = tmp_path / "test.json"
+        file.write_text(json.dumps({"tests": [test]}))
+        subprocess.run(["promtool", "test", "rules", file], check=True, timeout=WAIT_S)
 
     of_stream, of_list = MONITORING.blocks("promql")
-    assert (value(of_stream), value(of_list)) == (2, 350)
+    check(of_stream, 2)
+    check(of_list, 350)
     shop.ask("XGROUP PAUSE mail workers")
-    assert value(of_stream) == 1
+    check(of_stream, 1)
+
+    for key in ("mail:{0}", "mail:{1}", "mailing"):
+        shop.ask(f"XGROUP CREATE {key} workers 0 MKSTREAM")
+        shop.ask(f"XADD {key} * task send")
+    check(of_stream, 3)
 
 
 @needs("promtool")
