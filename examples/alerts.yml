@@ -11,6 +11,9 @@ groups:
         expr: >-
           felixresp_lists_unconsumed
           - (count without (list) (felixresp_list_unconsumed_since_timestamp_seconds > 0) or felixresp_lists_unconsumed * 0)
+      # The rate at which workers take from a list that is a queue. It is an average, since a job may take minutes.
+      - record: felixresp:list_removed_per_second
+        expr: avg_over_time(felixresp_list_removed_per_second[15m]) > 0 unless felixresp_list_ignored > 0
       # A server of 0.9.0 has only the first wait.
       - record: felixresp:longest_wait_seconds
         expr: felixresp_unexpected_wait_seconds or felixresp_first_wait_seconds
@@ -24,7 +27,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: 'No new jobs are delivered in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'No new jobs are delivered in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: >-
             felixresp queues says why.
             DLQ full: redrive or discard dead letters.
@@ -38,7 +41,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'The circuit breaker is open in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'The circuit breaker is open in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: >-
             Jobs keep failing, so only single probes are delivered. felixresp explain shows a failure.
             Fix its cause: the first acknowledged job closes the breaker.
@@ -51,7 +54,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'Jobs wait without workers in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'Jobs wait without workers in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: >-
             felixresp queues has the details. Check that the workers are running and polling the right group.
             A queue that an outbox feeds may look empty: without workers, its jobs stay in the table.
@@ -62,20 +65,24 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: 'No worker takes the jobs of {{ or $labels.list "unlisted lists" }} on {{ $labels.instance }}'
+          summary: 'No worker takes the jobs of {{ or $labels.list "some lists" }} on {{ $labels.instance }}'
           description: >-
             felixresp queues has the details. Check that the framework's workers are running and read this queue.
             Add a list that is no queue to the setting ignored-lists.
       - alert: ListFallsBehind
-        # The list grows, and holds over an hour of work. The rate is an average, since a job may take minutes.
+        # The list holds over an hour of work, and grows. One that is fed in batches may shrink for a while,
+        # so it also counts if it was that long an hour ago, and is longer now.
         expr: >-
-          felixresp_list_elements / (avg_over_time(felixresp_list_removed_per_second[15m]) > 0) > 3600
-          and delta(felixresp_list_elements[10m]) > 0
+          felixresp_list_elements / felixresp:list_removed_per_second > 3600
+          and (
+            delta(felixresp_list_elements[10m]) > 0
+            or (felixresp_list_elements offset 1h < felixresp_list_elements) / felixresp:list_removed_per_second > 3600
+          )
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "The list {{ $labels.list }} on {{ $labels.instance }} grows, and holds {{ $value | humanizeDuration }} of work"
-          description: "Start more of the framework's workers, or check why jobs are slow."
+          description: "Start more of the framework's workers, or check why jobs are slow. Add a list that is no queue to the setting ignored-lists."
       - alert: JobOverdue
         expr: >-
           sum without (state) (
@@ -85,7 +92,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'A job runs too long while others wait in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'A job runs too long while others wait in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: >-
             felixresp explain names the job and its worker. If the job hangs, stop the worker.
             If jobs may take this long, raise the group's overdue-ms.
@@ -101,7 +108,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'Jobs keep failing, and are still being retried, in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'Jobs keep failing, and are still being retried, in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: "felixresp queues and felixresp explain show the exceptions. Fix the cause before the jobs run out of attempts."
       - alert: WorkPilesUp
         expr: >-
@@ -112,7 +119,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'The backlog grows in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'The backlog grows in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: >-
             felixresp queues says why.
             Falling behind: start more workers. At limit: the group has reached max-in-flight.
@@ -126,7 +133,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Jobs wait for longer than late-ms in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'Jobs wait for longer than late-ms in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: "felixresp queues shows how long the backlog takes. felixresp explain says what helps."
       - alert: JobsWaitLong
         # Retries, redrives, sleeping workflows, scheduled jobs, paused groups and paused keys do not count.
@@ -138,7 +145,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'A job has waited {{ $value | humanizeDuration }} for its first delivery in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'A job has waited {{ $value | humanizeDuration }} for its first delivery in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: >-
             Start more workers, or raise the limit that holds the jobs back: felixresp queues names it.
             If the queue's jobs may wait this long, say so with the group's late-ms.
@@ -154,7 +161,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: 'A group has been paused for an hour in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'A group has been paused for an hour in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: "felixresp queues names the group. Resume it with felixresp resume."
       - alert: DeadLettersPileUp
         expr: >-
@@ -165,14 +172,14 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'Dead letters pile up beyond max-dead-letters in {{ or $labels.queue "unlisted queues" }} on {{ $labels.instance }}'
+          summary: 'Dead letters pile up beyond max-dead-letters in {{ or $labels.queue "some queues" }} on {{ $labels.instance }}'
           description: "Redrive or discard dead letters: such a queue stops when memory is short."
       - alert: JobsDie
         # With shards the counter is a sum, which falls when a shard restarts: increase() would take all of it for new.
         # The number of dead letters survives a restart, so it shows the jobs that die before the next scrape.
         expr: >-
           sum by (instance, cause) (
-            increase(felixresp_dead_entries_total[15m]) unless on (instance) felixresp_shard_up
+            increase(felixresp_dead_entries_total[15m]) unless on (instance) max_over_time(felixresp_shard_up[15m])
             or felixresp_dead_entries_total - min_over_time(felixresp_dead_entries_total[15m])
           ) > 0
           or on (instance) sum by (instance) (felixresp_dead_letters - min_over_time(felixresp_dead_letters[15m])) > 0
@@ -180,14 +187,14 @@ groups:
         annotations:
           summary: 'Jobs on {{ $labels.instance }} that moved to a dead-letter queue in 15 minutes: {{ $value | printf "%.0f" }}'
           description: >-
-            {{ range printf "felixresp_queue_state{instance=%q, state='dying'}" $labels.instance | query -}}
-            {{ .Labels.queue }} has new dead letters. {{ end -}}
+            {{ range printf "felixresp_queue_recent_dead_letters{instance=%q}" $labels.instance | query -}}
+            {{ .Labels.queue }} has {{ .Value | printf "%.0f" }} from the last hour. {{ end -}}
             felixresp dead list shows the reasons. Fix the cause, then run felixresp dead redrive.
       - alert: JobsTrimmed
         # As in JobsDie, a shard's restart must not count.
         expr: >-
           (
-            increase(felixresp_trimmed_entries_total[15m]) unless on (instance) felixresp_shard_up
+            increase(felixresp_trimmed_entries_total[15m]) unless on (instance) max_over_time(felixresp_shard_up[15m])
             or felixresp_trimmed_entries_total - min_over_time(felixresp_trimmed_entries_total[15m])
           ) > 0
         labels: {severity: warning}

@@ -220,6 +220,9 @@ tests:
       - {series: 'felixresp_list_removed_per_second{instance="bad", list="celery"}', values: "0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0 0.017 0 0"}
       - {series: 'felixresp_list_elements{instance="good", list="batch"}', values: "0 9000-60x29"}
       - {series: 'felixresp_list_removed_per_second{instance="good", list="batch"}', values: "0 1x29"}
+      - {series: 'felixresp_list_elements{instance="good", list="ignored"}', values: "9000+5x30"}
+      - {series: 'felixresp_list_removed_per_second{instance="good", list="ignored"}', values: "1x30"}
+      - {series: 'felixresp_list_ignored{instance="good", list="ignored"}', values: "1x30"}
       - {series: 'felixresp_list_elements{instance="good", list="quick"}', values: "100+5x30"}
       - {series: 'felixresp_list_removed_per_second{instance="good", list="quick"}', values: "1x30"}
       - {series: 'felixresp_list_elements{instance="good", list="log"}', values: "100+5x30"}
@@ -227,6 +230,19 @@ tests:
     promql_expr_test:
       - expr: count by (alertname, instance, list) (count_over_time(ALERTS{alertstate="firing"}[3h]))
         eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ListFallsBehind", instance="bad", list="celery"}', value: 1}
+
+  - name: ListFallsBehind fires for batches that pile up, but not for one that takes hours
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_list_elements{instance="bad", list="celery"}', values: "1000-10x29 1700-10x29 2400-10x29"}
+      - {series: 'felixresp_list_removed_per_second{instance="bad", list="celery"}', values: "0.167x89"}
+      - {series: 'felixresp_list_elements{instance="good", list="celery"}', values: "0x9 5000-10x79"}
+      - {series: 'felixresp_list_removed_per_second{instance="good", list="celery"}', values: "0x9 0.167x79"}
+    promql_expr_test:
+      - expr: count by (alertname, instance, list) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+        eval_time: 89m
         exp_samples:
           - {labels: '{alertname="ListFallsBehind", instance="bad", list="celery"}', value: 1}
 
@@ -250,7 +266,7 @@ tests:
     input_series:
       - {series: 'felixresp_dead_entries_total{instance="bad", cause="attempts"}', values: "3x5 4x5"}
       - {series: 'felixresp_dead_letters{instance="bad"}', values: "3x5 4x5"}
-      - {series: 'felixresp_queue_state{instance="bad", queue="mail", state="dying"}', values: "_x6 1x5"}
+      - {series: 'felixresp_queue_recent_dead_letters{instance="bad", queue="mail"}', values: "_x6 1x5"}
       - {series: 'felixresp_dead_entries_total{instance="good", cause="attempts"}', values: "3x5 0x5"}
       - {series: 'felixresp_dead_letters{instance="good"}', values: "3x11"}
     promql_expr_test:
@@ -265,7 +281,7 @@ tests:
           - exp_labels: {instance: bad, cause: attempts, severity: warning}
             exp_annotations:
               summary: "Jobs on bad that moved to a dead-letter queue in 15 minutes: 1"
-              description: "mail has new dead letters. felixresp dead list shows the reasons. Fix the cause, then run felixresp dead redrive."
+              description: "mail has 1 from the last hour. felixresp dead list shows the reasons. Fix the cause, then run felixresp dead redrive."
 
   - name: JobsDie fires for a job that dies while a shard restarts, but not for the restart
     interval: 1m
@@ -273,7 +289,7 @@ tests:
       - {series: 'felixresp_shard_up{instance="bad", shard="0"}', values: "1x11"}
       - {series: 'felixresp_dead_entries_total{instance="bad", cause="attempts"}', values: "5x5 4x5"}
       - {series: 'felixresp_dead_letters{instance="bad"}', values: "5x5 6x5"}
-      - {series: 'felixresp_shard_up{instance="good", shard="0"}', values: "1x11"}
+      - {series: 'felixresp_shard_up{instance="good", shard="0"}', values: "1x8 stale 1"}
       - {series: 'felixresp_dead_entries_total{instance="good", cause="attempts"}', values: "5x5 3x5"}
       - {series: 'felixresp_dead_letters{instance="good"}', values: "5x11"}
     promql_expr_test:
@@ -288,7 +304,7 @@ tests:
       - {series: 'felixresp_shard_up{instance="bad", shard="0"}', values: "1x11"}
       - {series: 'felixresp_trimmed_entries_total{instance="bad"}', values: "5x5 6x5"}
       - {series: 'felixresp_queue_recently_trimmed_entries{instance="bad", queue="mail"}', values: "_x6 1x5"}
-      - {series: 'felixresp_shard_up{instance="good", shard="0"}', values: "1x11"}
+      - {series: 'felixresp_shard_up{instance="good", shard="0"}', values: "1x8 stale 1"}
       - {series: 'felixresp_trimmed_entries_total{instance="good"}', values: "5x5 3x5"}
     promql_expr_test:
       - expr: count by (alertname, instance, queue) (count_over_time(ALERTS{alertstate="firing"}[3h]))

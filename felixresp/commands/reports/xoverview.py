@@ -25,6 +25,7 @@ from felixresp.commands.reports.xoverview_full import checkpoint_errors, shortag
 from felixresp.commands.reports.xoverview_groups import age_ms, group_row
 from felixresp.commands.reports.xoverview_lists import (
     ListRow,
+    is_no_queue,
     keys_in_use,
     list_order,
     list_row,
@@ -319,7 +320,8 @@ class _Overview:
         rows: list[bytes] = []
         for _, key, row in (yield from top.ranked())[skip:]:
             since = b"unconsumed-since", row.unconsumed_since
-            pairs = (b"key", key), *row.pairs(), since
+            ignored = b"ignored", int(is_no_queue(self._ctx, key))
+            pairs = (b"key", key), *row.pairs(), since, ignored
             rows.append(encode(Map(pairs), self._ctx.client.resp))
             yield 1
         return Entries(len(rows), rows)
@@ -471,6 +473,7 @@ class _Overview:
             yield b"retrying", row.retrying
         yield b"first-wait", row.first_wait_ms
         yield b"overdue-run", row.overdue_run_ms
+        yield b"backlog-full", int(row.is_full)
 
 
 ROWS: tuple[Row, ...] = (

@@ -117,6 +117,14 @@ def _is_unconsumed(ctx: Context, value: ListValue, since_ms: int) -> bool:
     return not is_ignored(ctx, value.key)
 
 
+def is_no_queue(ctx: Context, key: bytes) -> bool:
+    """Whether the list expires, is capped, holds running jobs, or is ignored."""
+    value = ctx.keyspace.get(ctx.client.db, key)
+    if not isinstance(value, ListValue):
+        return False
+    return value.expire_ms is not None or not value.waiting_ms or is_ignored(ctx, key)
+
+
 def is_ignored(ctx: Context, key: bytes) -> bool:
     """Whether the setting ignored-lists says that this list is no queue."""
     patterns = ctx.settings.ignored_lists.encode("utf-8", "surrogateescape").split()

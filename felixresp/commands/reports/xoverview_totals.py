@@ -9,7 +9,7 @@ from felixresp.engine.groups.stats.first_wait import first_timed
 from felixresp.engine.groups.stats.holds import Hold
 from felixresp.engine.groups.stats.overview import GroupStatus, State
 from felixresp.engine.partitions import holds_up, unexpected_wait
-from felixresp.engine.rates import MINUTES
+from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
 from felixresp.engine.streams.stream import Stream
 
@@ -21,6 +21,7 @@ class StreamRow:
     """A stream and the aggregate of its groups."""
 
     __slots__ = (
+        "_has_refused",
         "added_rate",
         "dead_letters",
         "finished_hour",
@@ -31,7 +32,7 @@ class StreamRow:
         "held_up",
         "holds",
         "in_progress",
-        "is_full",
+        "is_at_limit",
         "is_full_of_paused_jobs",
         "needs_attention",
         "oldest_ms",
@@ -59,7 +60,8 @@ class StreamRow:
         self.routine_retries = 0
         self.paused_keys = self.paused_jobs = 0
         self.trimmed_hour = self.unexpected_wait_ms = 0
-        self.is_full, self.is_full_of_paused_jobs = _is_full_itself(stream), False
+        self.is_at_limit, self.is_full_of_paused_jobs = _is_full_itself(stream), False
+        self._has_refused = _has_just_refused(stream, now_ms)
         self.oldest_ms, self.finished_rate = 0, 0.0
         self.groups: list[GroupStatus] = []
         self.holds: list[Hold | None] = []
@@ -69,6 +71,13 @@ class StreamRow:
     def backlog(self) -> int:
         """``waiting`` for totals and sorting: events without a group are no work."""
         return self.waiting if self.group_count or self.needs_attention else 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether MAX-BACKLOG refuses jobs. Each ack makes room for a moment, so a
+        recent refusal counts too, unless the backlog has drained."""
+        unfinished = self.waiting + self.in_progress + self.retrying
+        return self.is_at_limit or (self._has_refused and unfinished > 0)
 
     @property
     def is_expiring(self) -> bool:
@@ -91,7 +100,7 @@ class StreamRow:
 
         self.paused_keys += group.paused_keys.keys
         self.paused_jobs += group.paused_keys.jobs
-        self.is_full |= group.is_full
+        self.is_at_limit |= group.is_full
         self.is_full_of_paused_jobs |= group.is_full_of_paused_jobs
         # A trim deletes the same jobs for every group.
         self.trimmed_hour = max(self.trimmed_hour, group.trimmed_hour)
@@ -144,6 +153,14 @@ def _is_full_itself(stream: Stream) -> bool:
     scheduled = 0 if stream.schedule is None else stream.schedule.length
     unread = 0 if stream.groups else stream.length
     return 0 < stream.settings.max_backlog <= max(scheduled, unread)
+
+
+def _has_just_refused(stream: Stream, now_ms: int) -> bool:
+    """Whether the present MAX-BACKLOG has refused a job within the last minute."""
+    if stream.last_refusal is None:
+        return False
+    refused_ms, limit = stream.last_refusal
+    return limit == stream.settings.max_backlog and now_ms < refused_ms + MINUTE_MS
 
 
 def _group_order(group: GroupStatus) -> tuple[int, int, bytes]:

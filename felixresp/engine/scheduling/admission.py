@@ -53,6 +53,7 @@ def admit(
         return Admission(digest, 0, due_ms)
     duplicate = unique.waiting_duplicate(stream, digest, fields, wall_ms)
     if not duplicate and limited and settings.max_backlog and _is_full(stream, due_ms):
+        stream.last_refusal = stream.ledger.now_ms, settings.max_backlog
         raise BacklogFull
     return Admission(digest, duplicate, due_ms)
 

@@ -49,7 +49,8 @@ def _chosen_value(group: Description, name: str) -> str:
     is_redis = group.settings.get("mode") == b"redis"
     if is_redis and f"group_{name.replace('-', '_')}" in REDIS.lifted:
         return "ignored in mode redis"
-    return printable(group.settings.get(name, b"")) or "none"
+    value = printable(group.settings.get(name, b"")) or "none"
+    return "0 (no limit)" if (name, value) == ("max-attempts", "0") else value
 
 
 def _retry_settings(group: Description) -> dict[str, _Row]:

@@ -7,18 +7,25 @@ from collections.abc import Sequence
 from aiohttp import web
 
 from felixresp.client.errors import ReplyError
+from felixresp.client.round_trips import RoundTrips
 from felixresp.client.shards import Shard, ask_shards
-from felixresp.diagnosis.overview import Stream
+from felixresp.diagnosis.overview import Overview, Stream
 from felixresp.tools.queries.overview import ask_overview
 from felixresp.tools.queries.queues import ask_queues
 from felixresp.tools.web.access.login import Login
 from felixresp.tools.web.backend import SignedOut, Unreachable
 from felixresp.tools.web.metrics import (
-    WORST,
     exposition,
-    may_lack_partitions,
     overview_options,
+    queue_options,
 )
+
+
+def _ask_whole_queues(worst: Overview) -> RoundTrips[Sequence[Stream]]:
+    if not (options := queue_options(worst)):
+        return ()
+    found = yield from ask_queues(*options, if_known=["SLOW"])
+    return [*found.worst, *found.rows]
 
 
 class MetricsEndpoint:
@@ -38,9 +45,7 @@ class MetricsEndpoint:
                     replies = [await server.ask("INFO")]
                     for options in self._overviews:
                         replies.append(await server.run(ask_overview(*options)))
-                    # Otherwise a queue's unlisted partitions would fire a second alert.
-                    if may_lack_partitions(replies[1]):
-                        queues = (await server.run(ask_queues("COUNT", WORST))).rows
+                    queues = await server.run(_ask_whole_queues(replies[1]))
         except SignedOut:
             headers = {"WWW-Authenticate": 'Basic realm="felixresp"'}
             return web.Response(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
+from redis import ResponseError
 
 from tests.commands.groups.test_xoverview import add, finish, group, overview
 from tests.tools.overview.test_one_diagnosis import (
@@ -65,6 +66,40 @@ def test_a_job_that_two_groups_lose_counts_once_in_the_total():
     assert overview(driver)["trimmed-hour"] == 3
 
 
+@pytest.mark.parametrize("ending", ["time", "drain", "higher limit"])
+def test_a_backlog_stays_full_while_acks_make_room_for_a_moment(ending):
+    clocked, driver = started("")
+    driver.script("XCFGSET s MAX-BACKLOG 3")
+    add(driver, 3)
+    assert driver.error("XADD s * f v").startswith("FULL")
+
+    finish(driver, 1)
+    clocked.advance(MINUTE_MS - 1)
+    found = overview(driver)
+    assert found["full-backlogs"] == found["rows"][0]["backlog-full"] == 1
+
+    if ending == "time":
+        clocked.advance(1)
+    elif ending == "drain":
+        finish(driver, 2)
+    else:
+        driver.script("XCFGSET s MAX-BACKLOG 4")
+    assert overview(driver)["full-backlogs"] == 0
+
+
+@pytest.mark.slow
+def test_the_tools_name_a_backlog_that_has_just_refused_a_job(tools):
+    stage = Stage(tools)
+    tools.ask("XCFGSET s MAX-BACKLOG 3")
+    with pytest.raises(ResponseError, match="FULL"):
+        stage.add(1)
+
+    stage.ack()
+
+    assert headlines(tools) == ["1 queue, with a full backlog"] * 3
+    assert all("is at its limit of 3" in text for text in overviews(tools))
+
+
 @pytest.mark.slow
 def test_a_trim_is_named_for_an_hour_and_changes_no_status(tools):
     before = tools.metrics()["trimmed_entries_total"]
@@ -90,6 +125,7 @@ def test_a_trim_is_named_among_many_busier_queues(tools):
 
     assert headlines(tools) == ["61 queues, with 1 unfinished job trimmed"] * 3
     assert all("1 unfinished job was trimmed" in text for text in overviews(tools))
+    assert tools.metrics()["queue_recently_trimmed_entries s"] == 1
 
 
 @pytest.mark.slow

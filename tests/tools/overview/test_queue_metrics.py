@@ -49,3 +49,28 @@ def test_only_20_queues_are_named(tools):
 
     assert 20 <= len(series(tools, "queue_state")) < 30
     assert tools.metrics()["streams unread"] == 30
+
+
+def test_a_worse_state_does_not_hide_new_dead_letters(tools):
+    Stage(tools, key="calm")
+    stage = Stage(tools)
+    stage.nack("FATAL")
+    stage.wait(2 * MINUTE_MS)
+
+    assert series(tools, "queue_state")["s unread"] == 1
+    assert series(tools, "queue_recent_dead_letters") == {"s": 1}
+
+
+def test_a_list_that_is_no_queue_is_marked(tools):
+    for key in ("celery", "audit", "capped", "cache"):
+        tools.ask(f"RPUSH {key} a b c")
+    tools.ask("LTRIM capped 0 1", "EXPIRE cache 9999", "RPOPLPUSH celery running")
+    tools.ask("CONFIG SET ignored-lists aud*")
+
+    assert series(tools, "list_ignored") == {
+        "celery": 0,
+        "audit": 1,
+        "capped": 1,
+        "cache": 1,
+        "running": 1,
+    }
