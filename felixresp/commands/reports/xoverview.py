@@ -43,6 +43,7 @@ from felixresp.commands.reports.xoverview_queues import (
 )
 from felixresp.commands.reports.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.row import Row
+from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import (
@@ -320,8 +321,9 @@ class _Overview:
         rows: list[bytes] = []
         for _, key, row in (yield from top.ranked())[skip:]:
             since = b"unconsumed-since", row.unconsumed_since
-            ignored = b"ignored", int(is_no_queue(self._ctx, key))
-            pairs = (b"key", key), *row.pairs(), since, ignored
+            value = self._keyspace.get(self._db, key)
+            is_ignored = isinstance(value, ListValue) and is_no_queue(self._ctx, value)
+            pairs = (b"key", key), *row.pairs(), since, (b"ignored", int(is_ignored))
             rows.append(encode(Map(pairs), self._ctx.client.resp))
             yield 1
         return Entries(len(rows), rows)

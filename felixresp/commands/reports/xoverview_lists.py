@@ -110,19 +110,15 @@ def list_row(ctx: Context, key: bytes) -> ListRow | None:
 
 
 def _is_unconsumed(ctx: Context, value: ListValue, since_ms: int) -> bool:
-    """Whether its elements have waited for a minute without a pop. A list that expires
-    holds replies or a cache."""
-    if value.expire_ms is not None or not 0 < since_ms <= ctx.now_ms - MINUTE_MS:
-        return False
-    return not is_ignored(ctx, value.key)
+    """Whether the list is a queue whose elements have waited a minute without a pop."""
+    return 0 < since_ms <= ctx.now_ms - MINUTE_MS and not is_no_queue(ctx, value)
 
 
-def is_no_queue(ctx: Context, key: bytes) -> bool:
-    """Whether the list expires, is capped, holds running jobs, or is ignored."""
-    value = ctx.keyspace.get(ctx.client.db, key)
-    if not isinstance(value, ListValue):
-        return False
-    return value.expire_ms is not None or not value.waiting_ms or is_ignored(ctx, key)
+def is_no_queue(ctx: Context, value: ListValue) -> bool:
+    """Whether the list is capped, holds running jobs, is in ignored-lists, or expires,
+    as a cache or a list of replies does."""
+    expires = value.expire_ms is not None
+    return expires or not value.waiting_ms or is_ignored(ctx, value.key)
 
 
 def is_ignored(ctx: Context, key: bytes) -> bool:

@@ -91,6 +91,27 @@ def from_line(line: bytes) -> tuple[bytes, Figures]:
     return bytes.fromhex(key.decode()), figures
 
 
+def _order_among_worst(row: Figures, *, slow: bool) -> tuple[float, ...]:
+    """Return the queue's sort key for WORST; empty if the queue is not among them."""
+    shows_minor_trouble = slow and not row.needs_attention
+    is_full_or_trimmed = shows_minor_trouble and row.is_full_or_trimmed > 0
+    delay = row.long_delay if shows_minor_trouble else 0
+    has_paused_keys = slow and row.paused_keys > 0
+
+    has_minor_trouble = is_full_or_trimmed or delay or has_paused_keys
+    if not (row.needs_attention or row.dead_letters or has_minor_trouble):
+        return ()
+
+    return (
+        not row.needs_attention,
+        not is_full_or_trimmed,
+        -delay,
+        not (row.needs_attention or has_paused_keys),
+        -harm(row.dead_letters, row.retrying, row.held_up),
+        row.state,
+    )
+
+
 class Ranking(NamedTuple):
     queues: int
     states: Counter[bytes]
@@ -129,15 +150,7 @@ class Queues:
                 states[each] += 1
             if not state or state in filters:
                 listed.add(ORDERS[sort](row), name, None)
-            delay = row.long_delay if slow and not row.needs_attention else 0
-            has_paused = slow and row.paused_keys > 0
-            drops_jobs = slow and not row.needs_attention and row.is_full_or_trimmed > 0
-            is_notable = delay or has_paused or drops_jobs
-            if row.needs_attention or row.dead_letters or is_notable:
-                harmed = harm(row.dead_letters, row.retrying, row.held_up)
-                is_last = not (row.needs_attention or has_paused)
-                kind = not row.needs_attention, not drops_jobs
-                order = *kind, -delay, is_last, -harmed, row.state
+            if order := _order_among_worst(row, slow=slow):
                 worst.add(order, name, None)
             yield 1
             yield from listed.compact()

@@ -70,8 +70,7 @@ def has_failed(group: Group, id_: EntryID, attempt: Attempt) -> bool:
 
 def failing(group: Group, now_ms: int) -> tuple[EntryID, int]:
     """A pending entry that keeps failing, and since when; zeros if there is none."""
-    failing_ms = group.settings.group_failing_ms
-    if not (failing_ms and group.histories):
+    if not (group.settings.group_failing_ms and group.histories):
         return 0, 0
 
     ids: Iterable[EntryID] = islice(group.tallies, LOOKS_MAX)
@@ -79,9 +78,8 @@ def failing(group: Group, now_ms: int) -> tuple[EntryID, int]:
         ids = _not_suspended(group)
 
     for id_ in ids:
-        since_ms = _unknown_since_ms(group, id_)
-        if not 0 < since_ms <= now_ms - failing_ms:
-            since_ms = _retried_since_ms(group, id_, now_ms)
+        since_ms = _unknown_since_ms(group, id_, now_ms)
+        since_ms = since_ms or _retried_since_ms(group, id_, now_ms)
         if since_ms and not may_be_paused(group, id_):
             return id_, since_ms
     return 0, 0
@@ -104,20 +102,21 @@ def _retried_since_ms(group: Group, id_: EntryID, now_ms: int) -> int:
     return tally.first_ms if failures >= _FAILURES_MIN else 0
 
 
-def _unknown_since_ms(group: Group, id_: EntryID) -> int:
-    """Since when workers have put the job back because they lack its task; else 0.
-
-    A claimed job does not count, since its worker may be running it.
+def _unknown_since_ms(group: Group, id_: EntryID, now_ms: int) -> int:
+    """Since when workers have put the job back because they lack its task, if that is
+    failing-ms ago; else 0. A claimed job does not count: its worker may be running it.
     """
     history = group.histories.get(id_)
     if not history or not _is_unknown_task(history[-1]) or group.is_claimed(id_):
         return 0
 
-    # A workflow may have slept for days before its task became unknown.
+    # Earlier attempts do not count, since a workflow may have slept for days.
+    since_ms = group.tally(id_).first_ms
     for at in range(len(history) - 1, 0, -1):
         if not _is_unknown_task(history[at - 1]):
-            return history[at].began_ms
-    return group.tally(id_).first_ms
+            since_ms = history[at].began_ms
+            break
+    return since_ms if now_ms >= since_ms + group.settings.group_failing_ms else 0
 
 
 def _is_unknown_task(attempt: Attempt) -> bool:
