@@ -149,7 +149,7 @@ def _late_without_figures(_stream: Stream, group: Group, _now: int) -> str:
 
 
 _Sentences = Mapping[str, Callable[[Stream, Group, int], str]]
-# These need only the figures that an UnlistedGroup has too.
+# The sentences that need only the figures that an UnlistedGroup has too.
 _FOR_ANY_GROUP: _Sentences = {
     "full": _full,
     "stuck": _stuck,

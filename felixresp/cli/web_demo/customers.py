@@ -26,7 +26,7 @@ def open_shop() -> None:
 
 
 def _pause_a_customer() -> None:
-    """Hold one customer's mail. They order no more, so their jobs do not pile up."""
+    """Hold the mail of a customer who orders no more, so that no jobs pile up."""
     shop.app.key("mail", _PAUSED_CUSTOMER).pause()
     for number in (1987, 1992, 1998):
         send_receipt = shop.send_receipt.using(key=_PAUSED_CUSTOMER)

@@ -38,7 +38,7 @@ class Figures(NamedTuple):
     routine_retries: float = 0  # Of those retrying: the ones that need no attention.
     long_delay: float = 0
     paused_keys: float = 0
-    # A shard of 0.9.0 or earlier does not send this.
+    # A shard of 0.9.0 or earlier does not send the next field.
     is_full_or_trimmed: float = 0
 
     def plus(self, other: Figures) -> Figures:

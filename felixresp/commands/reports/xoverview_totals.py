@@ -60,7 +60,8 @@ class StreamRow:
         self.routine_retries = 0
         self.paused_keys = self.paused_jobs = 0
         self.trimmed_hour = self.unexpected_wait_ms = 0
-        self.is_at_limit, self.is_full_of_paused_jobs = _is_full_itself(stream), False
+        self.is_at_limit = _is_full_outside_groups(stream)
+        self.is_full_of_paused_jobs = False
         self._has_refused = _has_just_refused(stream, now_ms)
         self.oldest_ms, self.finished_rate = 0, 0.0
         self.groups: list[GroupStatus] = []
@@ -147,9 +148,9 @@ class StreamRow:
         return sorted(self.groups, key=_group_order)[:_GROUPS_MAX]
 
 
-def _is_full_itself(stream: Stream) -> bool:
-    """Whether MAX-BACKLOG refuses jobs because of those that are in no group: the
-    scheduled ones, or all if the stream has no group."""
+def _is_full_outside_groups(stream: Stream) -> bool:
+    """Whether MAX-BACKLOG is reached by the scheduled jobs, or by the entries of a
+    stream without groups."""
     scheduled = 0 if stream.schedule is None else stream.schedule.length
     unread = 0 if stream.groups else stream.length
     return 0 < stream.settings.max_backlog <= max(scheduled, unread)

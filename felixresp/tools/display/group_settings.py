@@ -45,7 +45,8 @@ def _chosen_settings(parts: Sequence[Description], told: Collection[str]) -> lis
 
 
 def _chosen_value(group: Description, name: str) -> str:
-    """Mode redis overrides some settings, and the server tells only its own values."""
+    """Return the value to show. For a setting that mode redis overrides, the server
+    tells the mode's value, not the one that was set."""
     is_redis = group.settings.get("mode") == b"redis"
     if is_redis and f"group_{name.replace('-', '_')}" in REDIS.lifted:
         return "ignored in mode redis"
@@ -73,7 +74,7 @@ def _retry_settings(group: Description) -> dict[str, _Row]:
 
 
 def _scheduling_settings(settings: Mapping[str, bytes]) -> dict[str, _Row]:
-    """Return only those that are in effect."""
+    """Return the settings for keys, rates and waits that are in effect."""
     late_ms = int(settings.get("late-ms", 0))
     late = {"late-ms": ("Late after", period(late_ms))} if late_ms else {}
     if settings.get("mode") == b"redis":

@@ -356,17 +356,18 @@ class GroupStatus:
 
     def _has_busy_worker(self, now_ms: int) -> bool:
         """Whether a connected worker holds a job. In mode redis a dead worker's claim
-        stays, so only the connection tells the two apart."""
+        stays, so only the connection tells a busy worker from a dead one."""
         if not self.in_progress:
             return False
-        # A hung worker shows by the first wait. Without one, it must show here.
+        # A hung worker shows by the first wait. If the group has no first wait, a long
+        # claim must count as "No workers", or nothing would show.
         if not self.first_wait_ms and now_ms >= self.longest_ms + LONG_WAIT_MS:
             return False
         return any(map(self._is_busy, self.group.consumers.values()))
 
     def _is_busy(self, consumer: Consumer) -> bool:
-        """A worker whose recovery loop goes on without a poll is not held up by a job:
-        it has stopped reading."""
+        """Whether the consumer is connected and holds a job. If its recovery loop goes
+        on without a poll, no job holds the worker up: it has stopped reading."""
         activity = self.group.activity
         recovers = consumer.seen_ms >= activity.last_recovery_ms > activity.last_poll_ms
         return consumer.pending > 0 and consumer.is_connected and not recovers
