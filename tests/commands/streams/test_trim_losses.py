@@ -106,6 +106,35 @@ def test_in_mode_redis_a_pending_job_counts_when_a_recovery_loop_drops_it():
     assert counts(jobs) == {"g": 1}
 
 
+@pytest.mark.parametrize("settings", ["", "mode redis"])
+@pytest.mark.parametrize(
+    ("before", "claim", "lost"),
+    [
+        ("", "XAUTOCLAIM s g other 60000 0", 0),
+        ("", "XCLAIM s g other 60000 1", 0),
+        ("", "XCLAIM s g alice 0 1 JUSTID", 0),
+        ("", "XAUTOCLAIM s g other 5 0", 1),
+        ("disconnect", "XAUTOCLAIM s g other 60000 0", 1),
+        ("redeliver", "XAUTOCLAIM s g other 60000 0", 1),
+    ],
+)
+def test_a_claim_that_drops_a_running_job_is_no_loss(settings, before, claim, lost):
+    jobs = Jobs(f"{LONG_CLAIMS} {settings}")
+    jobs.add("a")
+    worker = jobs.connect()
+    jobs.script_as(worker, "XREADGROUP GROUP g alice STREAMS s >")
+    if before == "redeliver":
+        jobs.script("XCLAIM s g bob 0 1")
+    jobs.script("XTRIM s MAXLEN 0")
+    jobs.wait(10)
+    if before == "disconnect":
+        jobs.keyspace.detach(worker.id, jobs.now_ms)
+
+    jobs.script(claim)
+
+    assert (jobs.group.pending, counts(jobs)["g"]) == ({}, lost)
+
+
 def test_running_jobs_that_were_acknowledged_are_forgotten():
     jobs = Jobs()
     for _ in range(50):

@@ -18,6 +18,7 @@ from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import count_taken, may_be_gone
 
 if TYPE_CHECKING:
+    from felixresp.engine.groups.consumers.handouts import Member
     from felixresp.engine.groups.group import Group
     from felixresp.engine.streams.stream import Stream
 
@@ -78,6 +79,29 @@ def trim_below(stream: Stream, before: EntryID) -> int:
     for one in losses:
         one.log()
     return gone
+
+
+def spare_running(
+    group: Group, ids: Sequence[EntryID], cutoff_ms: int, sender: Member | None = None
+) -> None:
+    """Keep jobs that are still running out of the count, before a claim drops them.
+
+    XCLAIM and XAUTOCLAIM drop a trimmed entry whatever its idle time. Its job is still
+    running if its worker sends that command as a heartbeat (``sender``), or if the
+    worker is connected and got the first attempt after ``cutoff_ms``.
+    """
+    running = group.activity.trimmed_running
+    if not running:
+        return
+
+    for id_ in running.intersection(ids):
+        handout = group.pending[id_]
+        member = handout.member
+        if member is None or not member.connections or not group.is_claimed(id_):
+            continue
+        is_fresh = handout.handed_ms > cutoff_ms and group.tally(id_).attempts <= 1
+        if member is sender or is_fresh:
+            running.discard(id_)
 
 
 def log_dropped(group: Group, ids: Sequence[EntryID]) -> None:
