@@ -29,8 +29,8 @@ def queues_headline(overview: Overview) -> str:
 def _trouble(overview: Overview) -> str:
     """Name what keeps queues from being healthy, although none needs attention."""
     parts = []
-    if overview.trimmed_hour:
-        parts.append(f"{counted(overview.trimmed_hour, 'unfinished job')} trimmed")
+    if trimmed := overview.trimmed_jobs:
+        parts.append(f"{counted(trimmed, 'unfinished job')} trimmed")
     if overview.has_full_backlog:
         parts.append("a full backlog")
     if (wait := overview.longest_unexpected_wait) >= LONG_WAIT_MS:
