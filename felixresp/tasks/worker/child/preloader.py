@@ -13,15 +13,18 @@ import time
 from contextlib import suppress
 
 from felixresp.system.parent import end_with_parent
-from felixresp.tasks.app import App
 from felixresp.tasks.django.plain import close_pools
 from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.child import load_app, run_process
 from felixresp.tasks.worker.child.fork_safety import (
-    Connections,
-    refuse_process_pools,
-    warn_of_threads,
+    concurrency,
+    databases,
+    files,
+    seeds,
 )
+from felixresp.tasks.worker.child.fork_safety.connections import Connections
+from felixresp.tasks.worker.child.fork_safety.temporary_files import TemporaryFiles
+from felixresp.tasks.worker.child.green_threads import check_early_patch
 from felixresp.tasks.worker.logs import logging_fatal_errors, set_up_logging
 from felixresp.tasks.worker.options import Options
 from felixresp.worker.signals import disregard_signals
@@ -38,49 +41,86 @@ def main() -> None:
         requests.set_inheritable(False)
         with requests.makefile("rb") as file:
             options, sys.path[:] = ipc.read_message(file)
-        connections = Connections()
+
         with logging_fatal_errors(options):
-            app = _preload(options, connections)
+            preloaded = _Preloaded(options)
             requests.sendall(ipc.PRELOADED)
-            reply_fd, *descriptors = _fork_on_request(requests, connections)
+            reply_fd, *descriptors = _fork_on_request(requests, preloaded)
+
     end_with_parent(supervisor)
     os.setsid()  # Before the supervisor learns the ID, since it kills by group.
     os.write(reply_fd, b"%d" % os.getpid())
     os.close(reply_fd)
-    run_process(descriptors, app)
+    run_process(descriptors, preloaded.app)
 
 
-def _preload(options: Options, connections: Connections) -> App:
-    app = load_app(options)
-    set_up_logging(options)
-    app.close()
-    close_pools()
-    gc.collect()  # It closes the connections that nothing refers to.
-    connections.refuse()
-    refuse_process_pools()
-    warn_of_threads()
-    gc.freeze()  # A collection in a fork would write to most pages, and so copy them.
-    return app
+class _Preloaded:
+    """Imports the application, and makes it safe to fork. Exits if it cannot be."""
+
+    def __init__(self, options: Options) -> None:
+        self._connections = Connections()
+        buffers = files.FileBuffers()
+        self.app = load_app(options)
+        set_up_logging(options)
+
+        self._close_connections()
+        self._check_leftovers()
+
+        self.temporary_files = TemporaryFiles()
+        buffers.remember_files()
+        gc.freeze()  # A collection in a fork would write to most pages, and copy them.
+
+    def separate_fork(self) -> None:
+        """Give a new fork what it would have if it had imported the application."""
+        self._connections.disconnect()
+        self.temporary_files.keep()
+        files.separate_read_positions()
+        seeds.reseed_global_generator()
+
+    def _close_connections(self) -> None:
+        self.app.close()
+        close_pools()
+        gc.collect()  # An unreferenced connection closes, or returns to its pool.
+        databases.close_idle_connections()
+
+    def _check_leftovers(self) -> None:
+        self._connections.refuse()
+        concurrency.refuse_process_pools()
+        check_early_patch(self.app)
+
+        concurrency.warn_of_threads()
+        databases.warn_of_sqlite()
+        files.warn_of_shared_positions()
+        seeds.warn_of_generators()
 
 
-def _fork_on_request(requests: socket.socket, connections: Connections) -> list[int]:
+def _fork_on_request(requests: socket.socket, preloaded: _Preloaded) -> list[int]:
     """Return only in a fork, with the descriptors of its request.
 
     Each is a double fork, so the supervisor adopts it. It then gets the fork's exit
     status, and the fork outlives this process.
     """
-    while descriptors := socket.recv_fds(requests, 1, _DESCRIPTORS_MAX)[1]:
+    while True:
+        request, descriptors, *_ = socket.recv_fds(requests, 1, _DESCRIPTORS_MAX)
+        if not descriptors:
+            break
+
         for stream in sys.stdout, sys.stderr:  # Or each fork would write it again.
             with suppress(Exception):
                 stream.flush()
         if not (child := os.fork()):
-            connections.disconnect()
+            preloaded.separate_fork()
             _become_orphan()
             return descriptors
+
         for descriptor in descriptors:
             os.close(descriptor)
         with suppress(ChildProcessError):  # The application may ignore SIGCHLD.
             os.waitpid(child, 0)
+
+    # The supervisor also closes the socket to replace this process, while forks run.
+    if request == ipc.FORKS_ENDED:
+        preloaded.temporary_files.delete()
     os._exit(0)
 
 

@@ -81,6 +81,9 @@ class Preloader:
     async def wait_closed(self) -> None:
         """End the preloading process. Call this after the last fork has ended."""
         async with self._lock:
+            if self._has_loaded:
+                with suppress(OSError):  # The process may have died.
+                    self._socket.send(ipc.FORKS_ENDED)
             await self._end()
 
     async def _fork_in_time(self, descriptors: Sequence[int]) -> Fork:

@@ -211,7 +211,7 @@ query()
 def test_standard_error_may_be_a_connection(listener):
     check = """
 import os
-from felixresp.tasks.worker.child.fork_safety import Connections
+from felixresp.tasks.worker.child.fork_safety.connections import Connections
 connections = Connections()
 os.dup(2)
 connections.refuse()
@@ -281,6 +281,33 @@ app.task(name="hold", timeout=60)(lambda: time.sleep(1000))
         call("hold")
 
     until(lambda: "memory allows no more than 1 isolated processes" in worker.log)
+
+
+@slow
+@pytest.mark.parametrize("flags", [[], ["--preload"]], ids=["spawned", "preloaded"])
+def test_a_mapped_file_limits_no_processes(start, tmp_path, flags):
+    """Four processes map the same 300 MiB, within 80% of 700 MiB."""
+    limit = "import felixresp.tasks.worker.pool.memory as m\n"
+    limit += "m.usable_bytes = lambda: 700 << 20"
+    code = """
+import mmap
+@app.on_start
+def read_model():
+    global model
+    with open("model", "rb") as file:
+        model = mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ)
+    sum(model[:: mmap.PAGESIZE])
+app.task(name="meet", timeout=60)(lambda: (_began("met"), time.sleep(1000)))
+"""
+    (tmp_path / "shop.py").write_text(SHOP + code)
+    with (tmp_path / "model").open("wb") as model:
+        model.truncate(300 << 20)
+    worker = start("--queues=default", *flags, app="shop", before=limit)
+
+    for _ in range(3):
+        call("meet")
+
+    until(lambda: len(worker.pids("met")) == 3)
 
 
 def test_other_systems_refuse_the_flag(monkeypatch):

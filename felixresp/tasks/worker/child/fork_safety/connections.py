@@ -1,18 +1,14 @@
-"""What forks must not inherit from an import: connections, process pools, threads."""
+"""The import's connections to servers, which forks must not share."""
 
 from __future__ import annotations
 
-import gc
 import os
 import socket
 import stat
 import sys
-import threading
-from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 
-from felixresp.tasks.worker.options import log
+from felixresp.tasks.worker.child.fork_safety.descriptors import open_descriptors
 
 
 class Connections:
@@ -23,7 +19,7 @@ class Connections:
 
     def __init__(self) -> None:
         # Under systemd, standard error is such a connection.
-        self._inherited = {inode for _, inode in _sockets()}
+        self._inherited = set(open_descriptors(stat.S_ISSOCK).values())
 
     def refuse(self) -> None:
         """Exit with a message if one is open."""
@@ -48,42 +44,10 @@ class Connections:
     def _peers(self) -> dict[int, str]:
         """Return the peer of each connection, by descriptor."""
         peers = {}
-        for descriptor, inode in _sockets():
+        for descriptor, inode in open_descriptors(stat.S_ISSOCK).items():
             if inode not in self._inherited and (peer := _peer_of(descriptor)):
                 peers[descriptor] = peer
         return peers
-
-
-def refuse_process_pools() -> None:
-    """Exit with a message if an executor is open. Even an unused one has its pipes."""
-    for one in gc.get_objects():
-        # Not isinstance, which would evaluate lazy objects such as Django's.
-        is_pool = issubclass(type(one), ProcessPoolExecutor)
-        if is_pool and getattr(one, "_call_queue", None) is not None:
-            sys.exit(
-                "felixresp: the import has created a ProcessPoolExecutor, through which"
-                " the forks of --preload would get each other's results: create it in"
-                " an on_start hook, or start the worker without --preload"
-            )
-
-
-def warn_of_threads() -> None:
-    for thread in threading.enumerate():
-        if thread is not threading.current_thread():
-            log.warning(
-                "the import has left the thread %r, which the forks of --preload lack"
-                " unless its library restarts it: start it in an on_start hook",
-                thread.name,
-            )
-
-
-def _sockets() -> Iterator[tuple[int, int]]:
-    """Yield the descriptor and the inode of each open socket."""
-    for descriptor in map(int, os.listdir("/proc/self/fd")):
-        with suppress(OSError):  # The listing's own descriptor is closed by now.
-            status = os.fstat(descriptor)
-            if stat.S_ISSOCK(status.st_mode):
-                yield descriptor, status.st_ino
 
 
 def _peer_of(descriptor: int) -> str:

@@ -1,0 +1,270 @@
+"""A fork of ``--preload`` has the files, seeds and databases of its own import."""
+
+from __future__ import annotations
+
+import gzip
+import os
+import signal
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from tests.support.postgresql import new_database
+from tests.support.waiting import WAIT_S, until
+from tests.tasks.worker import sample
+from tests.tasks.worker.conftest import has_ended
+
+slow = pytest.mark.slow
+SHOP = """
+import atexit, fcntl, gzip, os, sqlite3, tempfile, weakref
+from tests.tasks.worker.sample import _began, app
+_began("imported")
+{code}
+@app.task(name="evaluate", max_attempts=1)
+def evaluate(expression: str) -> object:
+    return eval(expression)
+"""
+ENGINE = """
+import sqlalchemy as sa
+engine = sa.create_engine({})
+def ask(sql):
+    with engine.begin() as db:
+        result = db.exec_driver_sql(sql)
+        return result.scalar() if result.returns_rows else None
+"""
+
+
+@pytest.fixture
+def preload(start, tmp_path):
+    """Starts a worker with this code at import. Each job gets a new fork."""
+
+    def preload(code, **options):
+        (tmp_path / "shop.py").write_text(SHOP.format(code=code))
+        flags = "--preload", "--queues=default", "--max-jobs=1", "--concurrency=1"
+        return start(*flags, app="shop", **options)
+
+    return preload
+
+
+def in_a_fork(expression):
+    def evaluate(expression: str) -> object: ...
+
+    app = type(sample.app)(sample.app.url)
+    with closing(app):
+        return app.task(name="evaluate")(evaluate).enqueue(expression).result(WAIT_S)
+
+
+def has_closed_forks(worker, count):
+    return all(map(has_ended, worker.pids("opened")[:count]))
+
+
+@slow(everywhere=True)
+def test_a_fork_writes_its_buffers_when_it_exits(preload, tmp_path):
+    code = """
+class Audit: ...
+audit = Audit()
+audit.itself, audit.text, audit.binary = audit, open("text", "a"), open("binary", "ab")
+atexit.register(print, "atexit", file=audit.text)
+weakref.finalize(audit, print, "finalizer", file=audit.text)
+@app.on_start
+def open_more():
+    audit.late, audit.packed = open("late", "a"), gzip.open(f"{os.getpid()}.gz", "wt")
+def write():
+    for file in audit.text, audit.late, audit.packed:
+        print("job", file=file)
+    audit.binary.write(b"job\\n")
+    return os.getpid()
+"""
+    worker = preload(code)
+
+    pids = [in_a_fork("write()") for _ in range(2)]
+    assert worker.stop() == 0
+
+    forks = len(worker.pids("opened"))
+    lines = sorted((tmp_path / "text").read_text().split())
+    assert lines == ["atexit"] * forks + ["finalizer"] * forks + ["job"] * 2
+    assert (tmp_path / "binary").read_text() == "job\n" * 2
+    assert (tmp_path / "late").read_text() == "job\n" * 2
+    for pid in pids:
+        assert gzip.decompress((tmp_path / f"{pid}.gz").read_bytes()) == b"job\n"
+    assert "WARNING" not in worker.log
+
+
+TEMPORARY = """
+folders = [tempfile.TemporaryDirectory(dir=".", prefix="scratch") for _ in range(3)]
+atexit.register(folders[1].cleanup)
+app.on_stop(lambda: folders[2].cleanup())
+file = tempfile.NamedTemporaryFile("w", dir=".", prefix="scratch")
+atexit.register(file.close)
+kept = tempfile.NamedTemporaryFile("w", dir=".", prefix="kept", delete=False)
+"""
+
+
+@slow(everywhere=True)
+def test_temporary_files_are_deleted_after_the_last_fork(preload, tmp_path):
+    worker = preload(TEMPORARY)
+    in_a_fork("1")
+    until(lambda: has_closed_forks(worker, 1))
+    assert len(list(tmp_path.glob("scratch*"))) == 4
+
+    assert worker.stop() == 0
+
+    assert list(tmp_path.glob("scratch*")) == []
+    assert len(list(tmp_path.glob("kept*"))) == 1
+    assert "Traceback" not in worker.log
+
+
+@slow
+def test_a_preloading_process_that_is_replaced_deletes_nothing(preload, tmp_path):
+    """It misses one request, and then finds its socket closed."""
+    before = """
+import os, signal, felixresp.tasks.worker.pool.preload as p
+p._FORK_S, end = 1, p.Preloader._end
+async def wake_and_end(self):
+    os.kill(self.pid, signal.SIGCONT)
+    return await end(self)
+p.Preloader._end = wake_and_end
+"""
+    worker = preload(TEMPORARY, before=before)
+    until(lambda: "has started" in worker.log)
+    os.kill(worker.pids("imported")[0], signal.SIGSTOP)
+
+    assert [in_a_fork("1") for _ in range(2)] == [1, 1]
+
+    assert len(worker.pids("imported")) == 2
+    assert len(list(tmp_path.glob("scratch*"))) == 8
+
+
+@slow
+def test_each_fork_reads_from_where_the_import_has_stopped(preload, tmp_path):
+    (tmp_path / "records").write_text("0123456789")
+    code = """
+files = [open("records", mode, buffering=0) for mode in ("rb", "a+b")]
+os.unlink("records")
+for file in files:
+    file.seek(3)
+"""
+    worker = preload(code)
+
+    for _ in range(2):
+        assert in_a_fork("[file.read(2).decode() for file in files]") == ["34", "34"]
+    assert "WARNING" not in worker.log
+
+
+@slow
+def test_a_file_that_is_written_or_locked_stays_shared(preload, tmp_path):
+    (tmp_path / "lock").touch()
+    code = """
+written, only_written = open("written", "w+b", buffering=0), open("other", "w")
+locked = open("lock")
+fcntl.flock(locked, fcntl.LOCK_EX)
+"""
+    worker = preload(code)
+
+    in_a_fork("written.write(b'a'), fcntl.flock(locked, fcntl.LOCK_EX | fcntl.LOCK_NB)")
+    in_a_fork("written.write(b'b')")
+
+    assert (tmp_path / "written").read_text() == "ab"
+    assert worker.log.count("share its position") == 2
+    for name in "written", "lock":
+        assert f"has left the file '{tmp_path / name}' open" in worker.log
+
+
+@slow
+@pytest.mark.parametrize(
+    ("at_import", "different"),
+    [
+        ("random.randn()", 3),  # It leaves a second number for the next call.
+        ("random.seed(42)", 1),
+        ("random.set_bit_generator(random.PCG64(2**127))", 1),
+    ],
+)
+def test_numpy_gets_a_new_seed_unless_it_has_one(preload, at_import, different):
+    preload(f"from numpy import random\n{at_import}")
+
+    assert len({in_a_fork("random.randn()") for _ in range(3)}) == different
+
+
+@slow
+def test_a_generator_with_a_long_seed_is_named_and_keeps_it(preload):
+    code = """
+from numpy import random
+free, old, short = random.default_rng(), random.RandomState(), random.default_rng(42)
+chosen = random.default_rng(2**127)
+"""
+    worker = preload(code)
+
+    assert in_a_fork("chosen.random() == random.default_rng(2**127).random()")
+    assert worker.log.count("WARNING") == 1
+    assert "generator of numpy (shop.chosen, shop.free, shop.old)" in worker.log
+
+
+@slow
+def test_forks_commit_to_sqlite_after_the_preloading_process(preload, tmp_path):
+    def rows():
+        with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
+            return db.execute("SELECT count(*) FROM orders").fetchone()[0]
+
+    code = ENGINE.format('"sqlite:///shop.db"')
+    code += (
+        'ask("PRAGMA journal_mode=wal"), ask("CREATE TABLE IF NOT EXISTS orders (n)")'
+    )
+    worker = preload(code)
+    until(lambda: "has started" in worker.log)
+    assert "WARNING" not in worker.log
+
+    os.kill(worker.pids("imported")[0], signal.SIGKILL)
+    until(lambda: has_ended(worker.pids("imported")[0]))
+    assert rows() == 0  # The last connection deletes the write-ahead log.
+
+    assert in_a_fork('ask("INSERT INTO orders VALUES (1)")') is None
+    assert rows() == 1
+
+
+@slow
+def test_each_fork_gets_its_own_connection_from_sqlalchemy(preload, postgres):
+    with new_database(postgres) as url:
+        creator = f'lambda: __import__("psycopg").connect({url!r})'
+        code = ENGINE.format(f'"postgresql+psycopg://", creator={creator}')
+        worker = preload(code + 'ask("SELECT 1")')
+
+        assert len({in_a_fork('ask("SELECT pg_backend_pid()")') for _ in "ab"}) == 2
+        assert worker.stop() == 0
+
+
+@slow
+@pytest.mark.parametrize(
+    ("url", "pool", "table"),
+    [
+        ("sqlite://", "QueuePool", "TABLE"),
+        ("sqlite://", "StaticPool", "TABLE"),
+        ("sqlite:///shop.db", "QueuePool", "TEMPORARY TABLE"),
+    ],
+)
+def test_a_database_in_memory_keeps_its_data(preload, url, pool, table):
+    options = f"poolclass=sa.{pool}, connect_args={{'check_same_thread': False}}"
+    code = ENGINE.format(f"{url!r}, {options}")
+    worker = preload(code + f'ask("CREATE {table} prices AS SELECT 17")')
+
+    assert in_a_fork('ask("SELECT * FROM prices")') == 17
+    assert ("SQLite database" in worker.log) == url.endswith(".db")
+
+
+@slow
+def test_each_open_sqlite_file_is_named(preload, tmp_path):
+    code = """
+import concurrent.futures
+empty, memory = sqlite3.connect("empty.db"), sqlite3.connect(":memory:")
+empty.row_factory = lambda cursor, row: {"row": row}
+closed = sqlite3.connect("closed.db")
+closed.close()
+with concurrent.futures.ThreadPoolExecutor() as pool:
+    foreign = pool.submit(lambda: sqlite3.connect("foreign.db").execute("VACUUM"))
+"""
+    worker = preload(code)
+
+    assert in_a_fork("1") == 1
+    assert worker.log.count("has left the SQLite database") == 2
+    for name in "empty.db", "foreign.db":
+        assert f"SQLite database '{tmp_path / name}' open" in worker.log
