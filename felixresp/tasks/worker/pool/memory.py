@@ -26,15 +26,20 @@ class MemoryBudget:
         sizes = [process.resident_bytes for process in processes]
         largest = max(sizes, default=0)
         needed = sum(sizes) + new * largest
-        # Measuring is slow, and needless if the preloading process would fit unshared.
-        if self._preloader and needed + largest > self._limit:
-            pids = [self._preloader.pid, *(process.pid for process in processes)]
+
+        # A resident size includes shared pages and mapped files. Measuring is slow, and
+        # needless if all would fit anyway, with a preloading process among them.
+        if needed + largest > self._limit:
+            pids = [each.pid for each in (self._preloader, *processes) if each]
             with suppress(OSError):  # The kernel is old, or a process has just ended.
-                needed = self._shared_total(list(filter(None, pids)), new)
+                needed = self._measured_total(list(filter(None, pids)), new)
         return needed <= self._limit
 
-    def _shared_total(self, pids: list[int], new: int) -> int:
-        """Count shared pages once. A new fork adds only private memory."""
+    def _measured_total(self, pids: list[int], new: int) -> int:
+        """Count shared pages once, and none that the kernel can drop.
+
+        A new process adds only private memory.
+        """
         if (began := time.monotonic()) >= self._measure_at:
             self._sizes = {pid: sizes_of(pid) for pid in pids}
             now = time.monotonic()
@@ -42,7 +47,7 @@ class MemoryBudget:
         known = [self._sizes[pid] for pid in pids if pid in self._sizes]
         new += len(pids) - len(known)
         largest = max((sizes.private for sizes in known), default=0)
-        return sum(sizes.pss for sizes in known) + new * largest
+        return sum(sizes.undroppable_pss for sizes in known) + new * largest
 
     @cached_property
     def _limit(self) -> float:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from felixresp.system.memory import container_ratio, sizes_of, usable_bytes
+from felixresp.system.memory import container_ratio_at_most, sizes_of, usable_bytes
 from felixresp.system.processes import list_processes
 from felixresp.tasks.worker.options import log
 from felixresp.tasks.worker.pool.process import Process
@@ -26,10 +26,10 @@ _PAUSE_MAX_S = 0.5
 async def guard_memory(candidates: Callable[[], dict[int, Process]]) -> None:
     """Watch the cgroup until cancelled. It may kill the ``candidates``, by ID."""
     limit = usable_bytes()
-    if not container_ratio():
+    if not _used_ratio():
         log.warning("--oom-guard finds no memory limit: give the container one")
     while True:
-        ratio = container_ratio()
+        ratio = _used_ratio()
         processes = candidates()
         if ratio >= _FULL and processes:
             await _kill_largest(processes)
@@ -38,11 +38,15 @@ async def guard_memory(candidates: Callable[[], dict[int, Process]]) -> None:
         await asyncio.sleep(min(max(left_s, least_s), _PAUSE_MAX_S))
 
 
+def _used_ratio() -> float:
+    return container_ratio_at_most(exact_from=_FULL)
+
+
 async def _kill_largest(processes: dict[int, Process]) -> None:
     with _stopped(list(processes)):
         trees = process_trees(list(processes))
         largest = max(trees, key=lambda pid: sum(map(_size_of, trees[pid])))
-        if container_ratio() < _FULL:  # A job has ended, or the kernel was quicker.
+        if _used_ratio() < _FULL:  # A job has ended, or the kernel was quicker.
             return
         for pid in trees[largest] - {largest}:
             with suppress(ProcessLookupError, PermissionError):
@@ -80,7 +84,7 @@ def process_trees(roots: list[int]) -> dict[int, set[int]]:
 
 def _size_of(pid: int) -> int:
     with suppress(OSError):
-        return sizes_of(pid).anonymous_pss
+        return sizes_of(pid).undroppable_pss
     with suppress(OSError):  # The kernel is old, or the process has changed its user.
         _, pages, *_ = Path(f"/proc/{pid}/statm").read_text().split()
         return int(pages) * os.sysconf("SC_PAGE_SIZE")

@@ -23,7 +23,7 @@ def ratio():
     (tree,) = oom_guard.process_trees([os.getpid()]).values()
     return sum(map(oom_guard._size_of, tree)) / oom_guard.usable_bytes()
 
-oom_guard.container_ratio, oom_guard.usable_bytes = ratio, lambda: 400 << 20
+oom_guard._used_ratio, oom_guard.usable_bytes = ratio, lambda: 400 << 20
 """
 SHOP = """
 import subprocess, sys, time
@@ -63,7 +63,7 @@ def test_only_the_job_that_fills_the_memory_fails(start, client, tmp_path, task)
 
 
 def test_no_process_grows_until_the_largest_has_ended(monkeypatch):
-    monkeypatch.setattr(oom_guard, "container_ratio", lambda: 1)
+    monkeypatch.setattr(oom_guard, "_used_ratio", lambda: 1)
     seen = []
 
     def is_stopped():
@@ -92,7 +92,7 @@ def test_without_the_flag_a_job_may_fill_the_memory(start):
 
 
 def test_a_missing_limit_is_logged(start):
-    no_limit = f"{CONTAINER}\noom_guard.container_ratio = lambda: 0"
+    no_limit = f"{CONTAINER}\noom_guard._used_ratio = lambda: 0"
     worker = start("--oom-guard", "--queues=default", before=no_limit)
 
     until(lambda: "--oom-guard finds no memory limit" in worker.log)
