@@ -5,8 +5,16 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterable
+from typing import Any
+
+from felixresp.tasks.worker.options import log
+from felixresp.worker import CLAIM_MS, RENEW_S
+from felixresp.worker.consumer import is_consumer_name
 
 EMPTY_S = 5.0
+_SOON_MS = 2 * CLAIM_MS  # A burst waits for no claim that lasts longer.
+# A live worker renews a claim before only this much of it is left.
+_UNRENEWED_MS = CLAIM_MS - (RENEW_S + 2) * 1000
 
 
 class Burst:
@@ -48,3 +56,43 @@ class Burst:
                 self._empty_since = max(times)
             return False
         return empty_at - self._empty_since >= EMPTY_S
+
+
+class AbandonedClaims:
+    """Tells whether a stream has claims of a dead worker, whose jobs will return."""
+
+    def __init__(self, stream: str) -> None:
+        self._stream = stream
+        self._deadlines_when_gone: dict[str, int] = {}  # By disconnected worker.
+        self._has_logged = False
+
+    def are_among(self, workers: list[dict[str, Any]]) -> bool:
+        """Call this periodically, with the rows of XGROUP WORKERS."""
+        # This worker has just polled, so the latest poll shows the server's clock.
+        now_ms = max((worker["last-poll"] for worker in workers), default=0)
+        holders = [one for one in workers if 0 < one["until"] <= now_ms + _SOON_MS]
+
+        self._deadlines_when_gone = {
+            one["name"]: self._deadlines_when_gone.get(one["name"], one["until"])
+            for one in holders
+            if not one["connected"]
+        }
+        dead = [one["name"] for one in holders if self._seems_dead(one, now_ms)]
+
+        if dead and not self._has_logged:
+            text = "the burst waits for the claims of worker %r in %s to expire"
+            log.info(text, dead[0][:100], self._stream)
+        self._has_logged = bool(dead)
+        return bool(dead)
+
+    def _seems_dead(self, holder: dict[str, Any], now_ms: int) -> bool:
+        # A lost machine closes no connection, but its heartbeats stop.
+        if (
+            is_consumer_name(holder["name"])
+            and holder["until"] < now_ms + _UNRENEWED_MS
+        ):
+            return True
+
+        # After an outage, a busy worker counts as disconnected until it polls again.
+        # So only one that has not renewed its claim since is taken for dead.
+        return bool(holder["until"] <= self._deadlines_when_gone.get(holder["name"], 0))

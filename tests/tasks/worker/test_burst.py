@@ -11,7 +11,7 @@ from felixresp.tasks.worker import Options, burst, run
 from tests.support.server_process import ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import SAMPLE
+from tests.tasks.worker.conftest import SAMPLE, has_ended
 
 SHORT = "import felixresp.tasks.worker.burst as b; b.EMPTY_S = 0.1"
 SHOP = """
@@ -138,6 +138,62 @@ def test_a_burst_waits_for_a_server_that_is_down(start, tmp_path):
     with ServerProcess.start(tmp_path / "data", port=port):
         assert worker.process.wait(WAIT_S) == 0
         assert job.result(0) == 3
+
+
+NOW_MS = 10**12
+OWN = {"name": "me", "until": 0, "last-poll": NOW_MS, "connected": 1}
+
+
+@pytest.mark.parametrize(
+    ("name", "connected", "left_s", "waits"),
+    [
+        pytest.param("pod-0123abcd", 1, [21, 20, 30], [0, 0, 0], id="alive"),
+        pytest.param("pod-0123abcd", 0, [25, 24, 23], [1, 1, 1], id="killed"),
+        pytest.param("pod-0123abcd", 1, [19, 18, 17], [0, 0, 1], id="lost machine"),
+        pytest.param("pod-0123abcd", 0, [21, 30, 29], [1, 0, 0], id="after an outage"),
+        pytest.param("other", 1, [5, 4, 3], [0, 0, 0], id="another client"),
+        pytest.param("other", 0, [5, 4, 3], [1, 1, 1], id="another that is gone"),
+        pytest.param("other", 0, [3600], [0], id="a long claim"),
+    ],
+)
+def test_only_the_claims_of_a_dead_worker_hold_a_burst(name, connected, left_s, waits):
+    """The burst looks once a second, and the claim has so many seconds left."""
+    claims, seen = burst.AbandonedClaims("default"), []
+    for second, left in enumerate(left_s):
+        now_ms = NOW_MS + second * 1000
+        holder = {"name": name, "until": now_ms + left * 1000, "connected": connected}
+        seen.append(claims.are_among([OWN | holder, OWN | {"last-poll": now_ms}]))
+
+    assert seen == waits
+
+
+@pytest.mark.slow
+def test_a_burst_runs_the_jobs_of_a_killed_worker(start, server, tmp_path):
+    sample.app.url = server.url
+    job = sample.wait_for.enqueue("end")
+    short_claims = "import felixresp.tasks.worker.claims as c; c.CLAIM_MS = 8000"
+    killed = start("--queues=default", before=short_claims)
+    killed.pids("end.began")
+    killed.process.kill()
+    until(lambda: has_ended(killed.pids("end.began")[0]))
+    (tmp_path / "end").touch()
+
+    worker = start("--burst", "--queues=default", before=SHORT)
+
+    assert worker.process.wait(WAIT_S) == 0
+    assert job.result(0) == 2
+
+
+@pytest.mark.slow
+def test_a_burst_leaves_the_jobs_of_a_live_worker(start, server):
+    sample.app.url = server.url
+    job = sample.wait_for.enqueue("end")
+    start("--queues=default").pids("end.began")
+
+    worker = start("--burst", "--queues=default", before=SHORT)
+
+    assert worker.process.wait(WAIT_S) == 0
+    assert job.state() == "running"
 
 
 def test_a_burst_cannot_reload():
