@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -24,6 +25,7 @@ from felixresp.tasks import (
     TaskTimeout,
     current_job,
 )
+from felixresp.tasks.django import records
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.job.locator import scheduled_jobs
@@ -150,6 +152,13 @@ def test_a_job_keeps_the_backend_that_using_gave_it(worker, queue, delay):
     again = task.get_result(result.id)
     again.refresh()
     assert (again.task, again.backend, again.return_value) == (task, *["default"] * 2)
+
+
+def test_a_result_has_its_own_run_after(worker):  # noqa: ARG001
+    delayed = add.using(run_after=datetime.now(UTC) + timedelta(hours=1))
+    record = json.loads(records.dump(add.enqueue(1)))
+
+    assert records.load(record, delayed, "17", "default").task.run_after is None
 
 
 @pytest.mark.parametrize("task", [guest, of_the_twin])
