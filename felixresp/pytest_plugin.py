@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import pytest
@@ -44,6 +44,13 @@ _TWO_SERVERS = (
     "felixresp_env has given the application another server than your felixresp_server:"
     " remove that fixture, and call felixresp_settings in an autouse fixture instead"
 )
+_BESIDE_TEST_COMMAND = (
+    "felixresp: the fixtures' server is not the one that felixresp test has put into"
+    " REDIS_URL, so they miss an application that reads this variable: run pytest"
+    " alone, with felixresp_env = REDIS_URL in its settings"
+)
+# The fixtures have started a server under felixresp test, in any process of the run.
+_HAS_SECOND_SERVER = pytest.StashKey[bool]()
 _teardowns: dict[object, ExitStack] = {}  # By running test.
 _early_urls: dict[pytest.Config, str] = {}  # Of the runs with felixresp_env.
 
@@ -104,6 +111,25 @@ def _has_early_server(config: pytest.Config, url: str) -> bool:
     return urlsplit(_early_urls[config]).netloc in url.replace("localhost", "127.0.0.1")
 
 
+@pytest.hookimpl(optionalhook=True)
+def pytest_testnodedown(node: Any) -> None:
+    """With pytest-xdist, fixtures run in other processes than the terminal summary."""
+    if getattr(node, "workeroutput", {}).get("felixresp_has_second_server"):
+        node.config.stash[_HAS_SECOND_SERVER] = True
+
+
+def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
+    # A Python warning would fail a run under -W error.
+    if config.stash.get(_HAS_SECOND_SERVER, False):
+        terminalreporter.write_line(_BESIDE_TEST_COMMAND, yellow=True)
+
+
+def _note_second_server(config: pytest.Config) -> None:
+    config.stash[_HAS_SECOND_SERVER] = True
+    if hasattr(config, "workeroutput"):  # pytest-xdist sends it to the main process.
+        config.workeroutput["felixresp_has_second_server"] = True
+
+
 @pytest.fixture(scope="session")
 def felixresp_server(pytestconfig: pytest.Config) -> Iterator[str]:
     """Start a server for the whole test session, and give its URL.
@@ -122,6 +148,8 @@ def felixresp_server(pytestconfig: pytest.Config) -> Iterator[str]:
         return
     from felixresp.testing import Server  # noqa: PLC0415
 
+    if os.environ.get("FELIXRESP_TEST"):
+        _note_second_server(pytestconfig)
     with Server() as server:
         yield server.url
 

@@ -225,6 +225,27 @@ def test_the_page_shows_tests_that_pass(environment: dict[str, str]) -> None:
     assert "\n14 passed" in run_tests(EXAMPLE, environment, "-k", "not trio")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("is_under_command", "options", "warnings"),
+    [
+        (True, [], 1),
+        (True, ["-n2"], 1),
+        (True, ["-o", "felixresp_env=REDIS_URL"], 0),
+        (False, [], 0),
+    ],
+)
+def test_the_fixtures_warn_of_the_server_of_felixresp_test(
+    environment, is_under_command, options, warnings
+):
+    environment["FELIXRESP_TEST"] = "1" if is_under_command else ""
+
+    said = run_tests(TWO_TESTS, environment, *options)
+
+    assert "\n2 passed" in said
+    assert said.count("with felixresp_env = REDIS_URL") == warnings
+
+
 @needs("node-redis")
 @pytest.mark.slow
 def test_the_page_shows_a_test_in_node(tmp_path: Path) -> None:

@@ -27,6 +27,7 @@ REPORT = """
 import os, sys, redis
 assert os.environ["REDIS_URL"] == os.environ["FELIXRESP_URL"]
 assert "FELIXRESP_PASSWORD" not in os.environ
+assert os.environ["FELIXRESP_TEST"] == "1"
 r = redis.from_url(os.environ["REDIS_URL"], decode_responses=True)
 print(r.dbsize(), *r.config_get("group-mode").values(), input(), *sys.argv[1:])
 sys.exit(7)
