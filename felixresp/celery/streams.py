@@ -18,6 +18,7 @@ from redis import ConnectionPool, RedisError, ResponseError
 from felixresp.celery.entries import Claim, Entry
 from felixresp.celery.heartbeat_process import Command, heartbeat_command
 from felixresp.celery.postponed import unless_shard_down
+from felixresp.client.setting_values import group_settings_of
 from felixresp.job_format import (
     CELERY_FOLLOW_MAX_MS,
     CELERY_IN_FLIGHT_MAX,
@@ -59,7 +60,7 @@ class Streams:
         self._connect = partial(pool.connection_class, **pool.connection_kwargs)
         self._connection: Any = self._connect()
         self._prefix = prefix
-        self._settings = {name.replace("_", "-"): v for name, v in settings.items()}
+        self._settings = group_settings_of(settings)
         self._lock = threading.RLock()
         self._unsettled: deque[Command] = deque()  # At most one for each claim.
         self._consumer = consumer_name()

@@ -300,6 +300,14 @@ def test_workers_store_group_settings_and_producers_leave_them(shop):
     assert (settings["rate"], str(settings["max-attempts"])) == ("100 1000", "9")
 
 
+def test_group_settings_take_booleans_and_whole_floats(shop):
+    own = {"poison_isolation": False, "max_attempts": 9.0}
+    consume(quick(shop, group_settings=own))
+
+    settings = shop.group()["settings"]
+    assert (settings["poison-isolation"], str(settings["max-attempts"])) == ("no", "9")
+
+
 @pytest.mark.parametrize("settings", [{"rat": "1 1"}, {"rate": "fast"}, "rate 1 1"])
 def test_bad_group_settings_change_nothing(shop, settings):
     app = shop.variant(broker_transport_options={"group_settings": settings})

@@ -280,19 +280,34 @@ def test_a_moved_reminder_is_sent_once(shop):
     assert shop.outcomes() == ["done"]
 
 
-def test_a_replaced_job_leaves_no_dead_letter(shop):
+def fail_order_18(shop):
     shop.read("Free a name")
     shop.send.using(once="order-18").enqueue("ann@example.com", 18)
     ((entry_id, _, _),) = shop.ask("XPOLL", "mail", "workers", "w")
     shop.ask("XNACK", "mail", "workers", "FATAL", "IDS", 1, entry_id)
     failed = json.dumps({"status": "FAILED", "error": "declined"})
     shop.ask("SET", result_key("mail", shop.send.find("order-18").id), failed)
+    return entry_id
+
+
+def test_a_replaced_job_leaves_no_dead_letter(shop):
+    fail_order_18(shop)
 
     shop.send_again("bob@example.com", 18)
 
     assert shop.ask("XDLQ", "LEN", "mail", "workers") == 0
     shop.work()
     assert shop.send.find("order-18").return_value == "sent order 18 to bob@example.com"
+
+
+def test_a_redriven_job_is_not_replaced(shop):
+    entry_id = fail_order_18(shop)
+    shop.ask("XDLQ", "REDRIVE", "mail", "workers", entry_id)
+
+    shop.send_again("bob@example.com", 18)
+
+    shop.work()
+    assert shop.send.find("order-18").return_value == "sent order 18 to ann@example.com"
 
 
 def test_the_state_of_a_job(shop):

@@ -458,6 +458,12 @@ def test_jobs_of_one_key_keep_their_order_through_a_retry(worker):
     assert ids == [first.id, first.id, second.id]
 
 
+def test_false_means_no_key_and_no_unique_value():
+    task = add.using(key="a", unique="a").using(key=False, unique=False)
+
+    assert (task.key, task.unique) == ("", "")
+
+
 @pytest.mark.parametrize("run_after", [None, datetime.now(UTC) + timedelta(days=1)])
 def test_an_absorbed_job_returns_its_twins_result(worker, client, sent, run_after):
     once = add.using(unique="a", queue_name="mail", run_after=run_after)

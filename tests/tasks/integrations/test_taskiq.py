@@ -137,3 +137,17 @@ def test_neither_retries_nor_dead_letters_stop_the_queue(broker, client):
     shown = reply if isinstance(reply, dict) else as_dict(reply)
     assert shown["max-in-flight"] == shown["max-acked-ahead-ranges"] == str(2**31 - 1)
     assert shown["dead-letters-full"] == "keep"
+
+
+def test_group_settings_take_booleans_and_whole_floats(server, client):
+    broker = FelixrespBroker(server.url, poison_isolation=False, max_age_ms=6e5)
+
+    async def main():
+        await failing_task(broker).kiq("fine", 0)
+        await broker.shutdown()
+
+    asyncio.run(main())
+
+    reply = client.execute_command("XGROUP CONFIG GET taskiq taskiq")
+    group = reply if isinstance(reply, dict) else as_dict(reply)
+    assert (group["poison-isolation"], str(group["max-age-ms"])) == ("no", "600000")

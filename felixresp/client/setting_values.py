@@ -1,0 +1,26 @@
+"""Python's values for the server's settings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+
+def group_settings_of(keywords: Mapping[str, object]) -> dict[str, Any]:
+    """Turn keywords such as ``durable_claims=True`` into XGROUP CONFIG SET's words."""
+    return {name.replace("_", "-"): _as_word(value) for name, value in keywords.items()}
+
+
+def int_if_whole(value: Any) -> Any:
+    """Return a float such as ``1e6`` as an int, and any other value as it is."""
+    return int(value) if isinstance(value, float) and value.is_integer() else value
+
+
+def _as_word(value: object) -> object:
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+
+    # The server refuses a wrong text by its setting's name. redis-py would refuse a
+    # wrong type without that name.
+    value = int_if_whole(value)
+    return value if isinstance(value, str | bytes | int) else str(value)
