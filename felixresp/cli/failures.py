@@ -112,8 +112,6 @@ def guarded(run: Callable[[], int]) -> int:
         what = error.filename or "input or output failed"
         return fail(f"{what}: {error.strerror or error}")
     except Exception as error:
-        while isinstance(error, ExceptionGroup):  # A group's own text names no cause.
-            error = error.exceptions[0]
         if lacks_memory(error):
             return fail(describe_error(error))
         frame = extract_tb(error.__traceback__)[-1]
