@@ -58,41 +58,56 @@ class Burst:
         return empty_at - self._empty_since >= EMPTY_S
 
 
-class AbandonedClaims:
-    """Tells whether a stream has claims of a dead worker, whose jobs will return."""
+class ClaimHolders:
+    """Tells whether the workers that hold a stream's claims are dead or alive."""
 
     def __init__(self, stream: str) -> None:
-        self._stream = stream
-        self._deadlines_when_gone: dict[str, int] = {}  # By disconnected worker.
-        self._has_logged = False
+        self.any_dead = False  # A dead worker's jobs are about to return.
+        self.awaits_heartbeat = False  # A connected worker has shown no sign of life.
 
-    def are_among(self, workers: list[dict[str, Any]]) -> bool:
+        self._stream = stream
+        self._first_deadlines: dict[tuple[str, bool], int] = {}
+
+    def update(self, workers: list[dict[str, Any]]) -> None:
         """Call this periodically, with the rows of XGROUP WORKERS."""
+        deadlines = {_name_and_state(one): one["until"] for one in workers}
+        self._first_deadlines = {
+            worker: self._first_deadlines.get(worker, deadline)
+            for worker, deadline in deadlines.items()
+        }
+
         # This worker has just polled, so the latest poll shows the server's clock.
         now_ms = max((worker["last-poll"] for worker in workers), default=0)
         holders = [one for one in workers if 0 < one["until"] <= now_ms + _SOON_MS]
 
-        self._deadlines_when_gone = {
-            one["name"]: self._deadlines_when_gone.get(one["name"], one["until"])
-            for one in holders
-            if not one["connected"]
-        }
         dead = [one["name"] for one in holders if self._seems_dead(one, now_ms)]
-
-        if dead and not self._has_logged:
+        if dead and not self.any_dead:
             text = "the burst waits for the claims of worker %r in %s to expire"
             log.info(text, dead[0][:100], self._stream)
-        self._has_logged = bool(dead)
-        return bool(dead)
+        self.any_dead = bool(dead)
+
+        self.awaits_heartbeat = any(
+            _sends_heartbeats(one) and not self._has_renewed(one) for one in holders
+        )
 
     def _seems_dead(self, holder: dict[str, Any], now_ms: int) -> bool:
         # A lost machine closes no connection, but its heartbeats stop.
-        if (
-            is_consumer_name(holder["name"])
-            and holder["until"] < now_ms + _UNRENEWED_MS
-        ):
+        if _sends_heartbeats(holder) and holder["until"] < now_ms + _UNRENEWED_MS:
             return True
 
         # After an outage, a busy worker counts as disconnected until it polls again.
         # So only one that has not renewed its claim since is taken for dead.
-        return bool(holder["until"] <= self._deadlines_when_gone.get(holder["name"], 0))
+        return not holder["connected"] and not self._has_renewed(holder)
+
+    def _has_renewed(self, holder: dict[str, Any]) -> bool:
+        """Compare with when the worker was first seen connected, or disconnected."""
+        return bool(holder["until"] > self._first_deadlines[_name_and_state(holder)])
+
+
+def _name_and_state(worker: dict[str, Any]) -> tuple[str, bool]:
+    return worker["name"], bool(worker["connected"])
+
+
+def _sends_heartbeats(worker: dict[str, Any]) -> bool:
+    """Our own workers do, and their names give them away."""
+    return is_consumer_name(worker["name"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -144,27 +145,52 @@ NOW_MS = 10**12
 OWN = {"name": "me", "until": 0, "last-poll": NOW_MS, "connected": 1}
 
 
+POD = "pod-0123abcd"
+
+
 @pytest.mark.parametrize(
-    ("name", "connected", "left_s", "waits"),
+    ("name", "connected", "left_s", "verdicts"),
     [
-        pytest.param("pod-0123abcd", 1, [21, 20, 30], [0, 0, 0], id="alive"),
-        pytest.param("pod-0123abcd", 0, [25, 24, 23], [1, 1, 1], id="killed"),
-        pytest.param("pod-0123abcd", 1, [19, 18, 17], [0, 0, 1], id="lost machine"),
-        pytest.param("pod-0123abcd", 0, [21, 30, 29], [1, 0, 0], id="after an outage"),
-        pytest.param("other", 1, [5, 4, 3], [0, 0, 0], id="another client"),
-        pytest.param("other", 0, [5, 4, 3], [1, 1, 1], id="another that is gone"),
-        pytest.param("other", 0, [3600], [0], id="a long claim"),
+        pytest.param(POD, 1, [22, 21, 30], "doubt doubt alive", id="alive"),
+        pytest.param(POD, 1, [None, 30, 29], "alive alive alive", id="a new job"),
+        pytest.param(POD, 0, [25, 24, 23], "dead dead dead", id="killed"),
+        pytest.param(POD, 1, range(30, 16, -1), "doubt " * 13 + "dead", id="frozen"),
+        pytest.param(POD, 0, [21, 30, 29], "dead alive alive", id="after an outage"),
+        pytest.param("other", 1, [5, 4, 3], "alive alive alive", id="another client"),
+        pytest.param("other", 0, [5, 4, 3], "dead dead dead", id="one that is gone"),
+        pytest.param("other", 0, [3600], "alive", id="a long claim"),
     ],
 )
-def test_only_the_claims_of_a_dead_worker_hold_a_burst(name, connected, left_s, waits):
+def test_a_burst_tells_dead_workers_from_live_ones(name, connected, left_s, verdicts):
     """The burst looks once a second, and the claim has so many seconds left."""
-    claims, seen = burst.AbandonedClaims("default"), []
+    holders, seen = burst.ClaimHolders("default"), []
     for second, left in enumerate(left_s):
         now_ms = NOW_MS + second * 1000
-        holder = {"name": name, "until": now_ms + left * 1000, "connected": connected}
-        seen.append(claims.are_among([OWN | holder, OWN | {"last-poll": now_ms}]))
+        until_ms = now_ms + left * 1000 if left else 0
+        holder = {"name": name, "until": until_ms, "connected": connected}
 
-    assert seen == waits
+        holders.update([OWN | holder, OWN | {"last-poll": now_ms}])
+
+        unless_dead = "doubt" if holders.awaits_heartbeat else "alive"
+        seen.append("dead" if holders.any_dead else unless_dead)
+
+    assert seen == verdicts.split()
+
+
+@pytest.mark.slow
+def test_a_burst_waits_for_a_frozen_worker_that_stays_connected(start, server):
+    sample.app.url = server.url
+    sample.wait_for.enqueue("end")
+    frozen = start("--queues=default")
+    frozen.pids("end.began")
+    frozen.process.send_signal(signal.SIGSTOP)
+
+    impatient = f"{SHORT}; b._UNRENEWED_MS = 25_000"
+    worker = start("--burst", "--queues=default", before=impatient)
+
+    until(lambda: "the burst" in worker.log)
+    frozen.process.send_signal(signal.SIGCONT)
+    assert "the burst waits for the claims of worker" in worker.log
 
 
 @pytest.mark.slow
