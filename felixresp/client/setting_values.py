@@ -8,7 +8,7 @@ from typing import Any
 
 def group_settings_of(keywords: Mapping[str, object]) -> dict[str, Any]:
     """Turn keywords such as ``durable_claims=True`` into XGROUP CONFIG SET's words."""
-    return {name.replace("_", "-"): _as_word(value) for name, value in keywords.items()}
+    return {name.replace("_", "-"): as_word(value) for name, value in keywords.items()}
 
 
 def int_if_whole(value: Any) -> Any:
@@ -16,7 +16,8 @@ def int_if_whole(value: Any) -> Any:
     return int(value) if isinstance(value, float) and value.is_integer() else value
 
 
-def _as_word(value: object) -> object:
+def as_word(value: object) -> str | bytes | int:
+    """Return a value as a setting takes it."""
     if isinstance(value, bool):
         return "yes" if value else "no"
 

@@ -116,10 +116,11 @@ def test_a_wrong_count_is_refused_by_name(name, value):
         App().configure_queue("mail", **{name: value})
 
 
-def test_a_backlog_may_come_from_the_environment():
+@pytest.mark.parametrize("text", ["100", b"100"])
+def test_a_backlog_may_come_from_the_environment(text):
     app = App()
 
-    app.configure_queue("mail", max_backlog="100")
+    app.configure_queue("mail", max_backlog=text)
 
     assert app.queue("mail").max_backlog == 100
 
