@@ -64,9 +64,11 @@ class _Preloaded:
         set_up_logging(options)
 
         self._close_connections()
+        self._generators = seeds.Generators()
         self._check_leftovers()
 
         self.temporary_files = TemporaryFiles()
+        files.flush_buffers()
         buffers.remember_files()
         gc.freeze()  # A collection in a fork would write to most pages, and copy them.
 
@@ -75,7 +77,7 @@ class _Preloaded:
         self._connections.disconnect()
         self.temporary_files.keep()
         files.separate_read_positions()
-        seeds.reseed_global_generator()
+        self._generators.reseed_global()
 
     def _close_connections(self) -> None:
         self.app.close()
@@ -91,7 +93,7 @@ class _Preloaded:
         concurrency.warn_of_threads()
         databases.warn_of_sqlite()
         files.warn_of_shared_positions()
-        seeds.warn_of_generators()
+        self._generators.warn_of_others()
 
 
 def _fork_on_request(requests: socket.socket, preloaded: _Preloaded) -> list[int]:

@@ -91,7 +91,53 @@ def write():
     assert "WARNING" not in worker.log
 
 
+@slow
+def test_the_imports_own_output_is_written_once(preload, tmp_path):
+    code = """
+import logging.handlers
+table, packed = open("table", "w"), gzip.open("packed.gz", "at")
+print("header", file=table)
+audit = logging.getLogger("audit")
+audit.propagate = False
+target = logging.StreamHandler(packed)
+audit.addHandler(logging.handlers.MemoryHandler(9, target=target))
+"""
+    worker = preload(code)
+
+    for count in 1, 2:
+        in_a_fork('print("row", file=table), audit.warning("job")')
+        until(lambda: has_closed_forks(worker, count))  # noqa: B023
+    assert worker.stop() == 0
+
+    assert (tmp_path / "table").read_text().split() == ["header", "row", "row"]
+    assert gzip.decompress((tmp_path / "packed.gz").read_bytes()) == b"job\n" * 2
+
+
+@slow
+def test_a_process_that_is_no_fork_writes_its_buffers_too(start, tmp_path):
+    """The job lasts until the thread that checks timeouts has seen it."""
+    code = """
+from felixresp.tasks.worker.child.timeouts import Watchdog
+import threading
+audit, seen, note_cancel = open("audit", "a"), threading.Event(), Watchdog._note_cancel
+def write():
+    Watchdog._note_cancel = lambda *_: seen.set()
+    print(seen.wait(60), file=audit)
+    Watchdog._note_cancel = note_cancel
+"""
+    (tmp_path / "shop.py").write_text(SHOP.format(code=code))
+    worker = start("--queues=default", app="shop")
+
+    in_a_fork("write()")
+
+    assert worker.stop() == 0
+    assert (tmp_path / "audit").read_text() == "True\n"
+
+
 TEMPORARY = """
+class Stub(tempfile.TemporaryDirectory):
+    def __init__(self): ...
+stub = Stub()
 folders = [tempfile.TemporaryDirectory(dir=".", prefix="scratch") for _ in range(3)]
 atexit.register(folders[1].cleanup)
 app.on_stop(lambda: folders[2].cleanup())
@@ -176,7 +222,9 @@ fcntl.flock(locked, fcntl.LOCK_EX)
     ("at_import", "different"),
     [
         ("random.randn()", 3),  # It leaves a second number for the next call.
+        ("random.random(100_000)", 3),
         ("random.seed(42)", 1),
+        ("random.set_state(random.RandomState(42).get_state())", 1),
         ("random.set_bit_generator(random.PCG64(2**127))", 1),
     ],
 )
@@ -198,6 +246,18 @@ chosen = random.default_rng(2**127)
     assert in_a_fork("chosen.random() == random.default_rng(2**127).random()")
     assert worker.log.count("WARNING") == 1
     assert "generator of numpy (shop.chosen, shop.free, shop.old)" in worker.log
+
+
+@slow
+def test_a_generator_in_a_librarys_signature_gets_no_warning(preload, tmp_path):
+    (library := tmp_path / "site-packages").mkdir()
+    signature = "def fit(state=random.RandomState(), *, rng=random.default_rng()): ..."
+    (library / "learn.py").write_text(f"from numpy import random\n{signature}")
+
+    worker = preload(f"import sys; sys.path.append({str(library)!r}); import learn")
+
+    assert in_a_fork("1") == 1
+    assert "WARNING" not in worker.log
 
 
 @slow
@@ -249,6 +309,40 @@ def test_a_database_in_memory_keeps_its_data(preload, url, pool, table):
 
     assert in_a_fork('ask("SELECT * FROM prices")') == 17
     assert ("SQLite database" in worker.log) == url.endswith(".db")
+
+
+ONLY_CONNECTION = "lambda db=sqlite3.connect('shop.db', check_same_thread=False): db"
+
+
+@slow
+@pytest.mark.parametrize(
+    ("options", "at_import", "query"),
+    [
+        ("", "ask('PRAGMA foreign_keys=1')", "PRAGMA foreign_keys"),
+        ("", "ask('ATTACH \"b\" AS b')", "SELECT 1 + count(*) FROM b.sqlite_master"),
+        ("", "engine.raw_connection().create_function('f', 1, abs)", "SELECT f(-1)"),
+        (f"creator={ONLY_CONNECTION}", "ask('SELECT 1')", "SELECT 1"),
+    ],
+)
+def test_a_pooled_connection_keeps_what_the_import_has_set(
+    preload, options, at_import, query
+):
+    worker = preload(ENGINE.format(f"'sqlite:///shop.db', {options}") + at_import)
+
+    assert in_a_fork(f"ask({query!r})") == 1
+    assert "SQLite database" in worker.log
+
+
+@slow
+def test_a_pooled_connection_that_an_event_has_set_up_is_closed(preload):
+    code = """
+sa.event.listen(engine, "connect", lambda db, _: db.execute("PRAGMA foreign_keys=1"))
+ask("CREATE TABLE orders (n)")
+"""
+    worker = preload(ENGINE.format("'sqlite:///shop.db'") + code)
+
+    assert in_a_fork("ask('PRAGMA foreign_keys')") == 1
+    assert "WARNING" not in worker.log
 
 
 @slow

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import re
 import stat
 from contextlib import closing, suppress
 from typing import Any
@@ -16,8 +15,16 @@ from felixresp.tasks.worker.child.fork_safety.descriptors import (
 from felixresp.tasks.worker.child.fork_safety.objects import instances_of
 from felixresp.tasks.worker.options import log
 
-_EMBEDDED_DRIVER = re.compile("sqlite|sqlcipher|duckdb")
 _SQLITE_HEADER = b"SQLite format 3\0"
+# What an application can set on an SQLite connection that changes a query's result.
+_SQLITE_STATE = (
+    "database_list",
+    "function_list",
+    "collation_list",
+    "foreign_keys",
+    "recursive_triggers",
+    "query_only",
+)
 
 
 def close_idle_connections() -> None:
@@ -26,7 +33,8 @@ def close_idle_connections() -> None:
         if getattr(pool, "_is_asyncio", False):  # Its connections need their loop.
             continue
         for entry in list(pool._pool.queue):
-            if not _may_hold_data(entry.dbapi_connection):
+            connection = getattr(entry, "dbapi_connection", None)  # Since version 1.4.
+            if connection is not None and _is_replaceable(connection, pool):
                 entry.close()
 
 
@@ -40,26 +48,46 @@ def warn_of_sqlite() -> None:
         )
 
 
-def _may_hold_data(connection: Any) -> bool:
-    """Tell whether an in-memory database or a temporary table could end with it."""
+def _is_replaceable(connection: Any, pool: Any) -> bool:
+    """Tell whether the pool's next connection would serve as well as this one."""
     # A tracing library's proxy has the driver's class only in ``__class__``.
     modules = " ".join(base.__module__ for base in connection.__class__.__mro__)
-    if not _EMBEDDED_DRIVER.search(modules):
+    if "duckdb" in modules:  # Two processes cannot open its file for writing.
         return False
+    if "sqlite" not in modules and "sqlcipher" not in modules:
+        return True
 
+    # An in-memory database or a temporary table would end with the connection.
     paths = _database_paths(connection)
-    return not (paths and all(paths))
+    return bool(paths and all(paths)) and _equals_new_connection(connection, pool)
+
+
+def _equals_new_connection(connection: Any, pool: Any) -> bool:
+    with suppress(Exception):
+        spare_pool = pool.recreate()
+        with closing(spare_pool.connect()) as proxy:
+            new = proxy.dbapi_connection
+        if new is connection:  # The pool's creator has only this one.
+            return False
+
+        with closing(new):
+            return all(
+                set(_pragma(new, name)) == set(_pragma(connection, name))
+                for name in _SQLITE_STATE
+            )
+    return False
 
 
 def _database_paths(connection: Any) -> list[str]:
-    """Return the file of each of a connection's databases: empty for one in memory.
+    """Return the file of each of a connection's databases: empty for one in memory."""
+    return [os.fsdecode(path) for _, _, path in _pragma(connection, "database_list")]
 
-    Return no paths for a connection that is closed, or belongs to another thread.
-    """
+
+def _pragma(connection: Any, name: str) -> list[Any]:
+    """Return no rows for a connection that is closed, or belongs to another thread."""
     with suppress(Exception), closing(connection.cursor()) as cursor:
         cursor.row_factory = None  # The application's may return no tuples.
-        cursor.execute("PRAGMA database_list")
-        return [os.fsdecode(path) for _, _, path in cursor.fetchall()]
+        return list(cursor.execute(f"PRAGMA {name}"))
     return []
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import logging
 import os
 import stat
 import weakref
@@ -17,13 +18,13 @@ from felixresp.tasks.worker.child.fork_safety.descriptors import (
 from felixresp.tasks.worker.child.fork_safety.objects import instances_of
 from felixresp.tasks.worker.options import log
 
+_TEXT_FILES = ("io.TextIOWrapper",)
+_COMPRESSED_FILES = "gzip.GzipFile", "bz2.BZ2File", "lzma.LZMAFile"
+_BINARY_FILES = "io.BufferedWriter", "io.BufferedRandom"
+
 # The layers of a file, each with the method that passes its data to the next. A
 # compressed file is complete only when it is closed.
-_LAYERS = {
-    ("io.TextIOWrapper",): "flush",
-    ("gzip.GzipFile", "bz2.BZ2File", "lzma.LZMAFile"): "close",
-    ("io.BufferedWriter", "io.BufferedRandom"): "flush",
-}
+_LAYERS = {_TEXT_FILES: "flush", _COMPRESSED_FILES: "close", _BINARY_FILES: "flush"}
 
 
 class FileBuffers:
@@ -46,11 +47,31 @@ class FileBuffers:
             self._frozen_files[layer] = list(map(weakref.ref, instances_of(*layer)))
 
     def _write(self) -> None:
+        logging.shutdown()  # A handler may have a buffer of its own.
+
         for layer, method in _LAYERS.items():
             frozen = [reference() for reference in self._frozen_files.get(layer, ())]
             for file in *frozen, *instances_of(*layer):
                 with suppress(Exception):  # The file may be closed or freed already.
                     getattr(file, method)()
+
+
+def flush_buffers() -> None:
+    """Write what the import has left in a buffer, or each fork would write it again.
+
+    A compressed file keeps its header, since each fork's data must begin with one.
+    """
+    compressed = set(map(_descriptor_of, instances_of(*_COMPRESSED_FILES)))
+    for file in instances_of(*_TEXT_FILES, *_BINARY_FILES):
+        if _descriptor_of(file) not in compressed:
+            with suppress(Exception):
+                file.flush()
+
+
+def _descriptor_of(file: Any) -> int | None:
+    with suppress(Exception):  # The file may be closed, or in memory.
+        return int(file.fileno())
+    return None
 
 
 def separate_read_positions() -> None:

@@ -44,4 +44,5 @@ class TemporaryFiles:
 
 def _deletes_itself(directory: Any) -> bool:
     """A directory stays if its finalizer is detached, or with ``delete=False``."""
-    return directory._finalizer.alive and getattr(directory, "_delete", True)
+    finalizer = getattr(directory, "_finalizer", None)  # A subclass may have none.
+    return bool(finalizer and finalizer.alive and getattr(directory, "_delete", True))
