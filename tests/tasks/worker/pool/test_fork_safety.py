@@ -249,10 +249,28 @@ chosen = random.default_rng(2**127)
 
 
 @slow
+@pytest.mark.parametrize(
+    "code",
+    [
+        "class Model:\n def __init__(self): self.rng = default_rng()\nmodel = Model()",
+        "def draw(rng=default_rng()): ...",
+        "generators = [default_rng() for _ in range(1000)]",
+    ],
+)
+def test_a_generator_in_no_global_variable_gets_a_warning(preload, code):
+    worker = preload(f"from numpy.random import default_rng\n{code}")
+
+    assert in_a_fork("1") == 1
+    assert "generator of numpy (in no global variable)" in worker.log
+
+
+@slow
 def test_a_generator_in_a_librarys_signature_gets_no_warning(preload, tmp_path):
     (library := tmp_path / "site-packages").mkdir()
     signature = "def fit(state=random.RandomState(), *, rng=random.default_rng()): ..."
-    (library / "learn.py").write_text(f"from numpy import random\n{signature}")
+    in_c = "ctypes.pythonapi.Py_IncRef(ctypes.py_object(random.RandomState()))"
+    imports = "import ctypes; from numpy import random"
+    (library / "learn.py").write_text(f"{imports}\n{signature}\n{in_c}")
 
     worker = preload(f"import sys; sys.path.append({str(library)!r}); import learn")
 

@@ -9,6 +9,8 @@ from typing import Any
 from felixresp.tasks.worker.child.fork_safety.objects import instances_of
 from felixresp.tasks.worker.options import log
 
+_GENERATORS = "numpy.random.Generator", "numpy.random.RandomState"
+_GENERATORS_MAX = 100  # The search for their holders is slower with each.
 # A seed from the operating system has 128 random bits, so it is hardly ever shorter.
 _SHORT_SEED_BITS = 96
 _REPLAYED_KEYS_MAX = 20_000  # MT19937 makes a new key for every 624 numbers.
@@ -30,14 +32,18 @@ class Generators:
 
         They get no new seed, since the application may have chosen a long one.
         """
-        found = instances_of("numpy.random.Generator", "numpy.random.RandomState")
-        others = [one for one in found if one is not self._unseeded_global]
-        if shared := _without_library_defaults(list(filter(_has_long_seed, others))):
+        shared = tuple(
+            one
+            for one in instances_of(*_GENERATORS)
+            if one is not self._unseeded_global and _has_long_seed(one)
+        )[:_GENERATORS_MAX]
+
+        if shared and (holders := _holders_of(shared)):
             log.warning(
                 "the import has left a random generator of numpy (%s), from which the"
                 " forks of --preload draw the same numbers: create it in an on_start"
                 " hook",
-                ", ".join(_global_names(shared)) or "in no global variable",
+                ", ".join(_global_names(shared, holders)) or "in no global variable",
             )
 
 
@@ -65,19 +71,18 @@ def _follows_from_seed(bits: Any) -> bool:
     return False
 
 
-def _without_library_defaults(generators: list[Any]) -> list[Any]:
-    """Leave out the default arguments of libraries, such as scikit-learn's.
+def _holders_of(generators: tuple[Any, ...]) -> list[Any]:
+    """Return the objects that hold the generators, except libraries' default arguments.
 
-    The application cannot move those into a start hook.
+    scikit-learn has such defaults, which no application can move into a start hook.
+    The defaults of a compiled function have no holder that Python knows.
     """
-    functions = instances_of("types.FunctionType") if generators else []
-    defaults = {
-        id(value)
-        for one in functions
-        if "-packages/" in one.__code__.co_filename
-        for value in (*(one.__defaults__ or ()), *(one.__kwdefaults__ or {}).values())
-    }
-    return [one for one in generators if id(one) not in defaults]
+    ignored = {id(generators)}  # A list would be copied into a tuple, a new holder.
+    for function in instances_of("types.FunctionType"):
+        if "-packages/" in function.__code__.co_filename:
+            ignored |= {id(function.__defaults__), id(function.__kwdefaults__)}
+
+    return [one for one in gc.get_referrers(*generators) if id(one) not in ignored]
 
 
 def _has_long_seed(generator: Any) -> bool:
@@ -87,14 +92,13 @@ def _has_long_seed(generator: Any) -> bool:
     return isinstance(seed, int) and seed.bit_length() > _SHORT_SEED_BITS
 
 
-def _global_names(objects: list[Any]) -> list[str]:
+def _global_names(objects: tuple[Any, ...], holders: list[Any]) -> list[str]:
     """Return ``module.name`` for each global variable that holds one of the objects."""
     ids = set(map(id, objects))
-    holders = [one for one in gc.get_referrers(*objects) if type(one) is dict]
     return sorted(
         f"{variables['__name__']}.{name}"
         for variables in holders
-        if "__spec__" in variables
+        if type(variables) is dict and "__spec__" in variables
         for name, value in variables.items()
         if id(value) in ids
     )
