@@ -8,6 +8,7 @@ import logging
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from importlib import import_module
 from threading import Event
 
 import pytest
@@ -25,7 +26,6 @@ from felixresp.tasks import (
     TaskTimeout,
     current_job,
 )
-from felixresp.tasks.django import records
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.job.locator import scheduled_jobs
@@ -155,6 +155,7 @@ def test_a_job_keeps_the_backend_that_using_gave_it(worker, queue, delay):
 
 
 def test_a_result_has_its_own_run_after(worker):  # noqa: ARG001
+    records = import_module("felixresp.tasks.django.records")  # It needs the settings.
     delayed = add.using(run_after=datetime.now(UTC) + timedelta(hours=1))
     record = json.loads(records.dump(add.enqueue(1)))
 
