@@ -17,7 +17,7 @@ def int_if_whole(value: Any) -> Any:
 
 
 def as_word(value: object) -> str | bytes | int:
-    """Return a value as a setting takes it."""
+    """Return a Python value as the argument that the server takes for a setting."""
     if isinstance(value, bool):
         return "yes" if value else "no"
 

@@ -63,7 +63,7 @@ class ClaimHolders:
 
     def __init__(self, stream: str) -> None:
         self.any_dead = False  # A dead worker's jobs are about to return.
-        self.awaits_heartbeat = False  # A connected worker has shown no sign of life.
+        self.awaits_heartbeat = False  # A busy worker has not renewed its claim yet.
 
         self._stream = stream
         self._first_deadlines: dict[tuple[str, bool], int] = {}
@@ -100,7 +100,10 @@ class ClaimHolders:
         return not holder["connected"] and not self._has_renewed(holder)
 
     def _has_renewed(self, holder: dict[str, Any]) -> bool:
-        """Compare with when the worker was first seen connected, or disconnected."""
+        """Tell whether the claim has a later deadline than when it was first seen.
+
+        The comparison starts anew when the worker connects or disconnects.
+        """
         return bool(holder["until"] > self._first_deadlines[_name_and_state(holder)])
 
 
@@ -109,5 +112,5 @@ def _name_and_state(worker: dict[str, Any]) -> tuple[str, bool]:
 
 
 def _sends_heartbeats(worker: dict[str, Any]) -> bool:
-    """Our own workers do, and their names give them away."""
+    """Only felixresp's workers are known to send heartbeats. Their names show it."""
     return is_consumer_name(worker["name"])

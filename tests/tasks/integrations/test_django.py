@@ -155,7 +155,8 @@ def test_a_job_keeps_the_backend_that_using_gave_it(worker, queue, delay):
 
 
 def test_a_result_has_its_own_run_after(worker):  # noqa: ARG001
-    records = import_module("felixresp.tasks.django.records")  # It needs the settings.
+    # This module can be imported only when Django's settings are configured.
+    records = import_module("felixresp.tasks.django.records")
     delayed = add.using(run_after=datetime.now(UTC) + timedelta(hours=1))
     record = json.loads(records.dump(add.enqueue(1)))
 

@@ -30,10 +30,12 @@ _SQLITE_STATE = (
 def close_idle_connections() -> None:
     """Close the connections in SQLAlchemy's pools. A pool reopens one when needed."""
     for pool in instances_of("sqlalchemy.pool.QueuePool"):
-        if getattr(pool, "_is_asyncio", False):  # Its connections need their loop.
+        # Only its event loop can close a connection of an asyncio pool.
+        if getattr(pool, "_is_asyncio", False):
             continue
         for entry in list(pool._pool.queue):
-            connection = getattr(entry, "dbapi_connection", None)  # Since version 1.4.
+            # SQLAlchemy 1.3 lacks this attribute, so its connections stay open.
+            connection = getattr(entry, "dbapi_connection", None)
             if connection is not None and _is_replaceable(connection, pool):
                 entry.close()
 
@@ -52,7 +54,7 @@ def _is_replaceable(connection: Any, pool: Any) -> bool:
     """Tell whether the pool's next connection would serve as well as this one."""
     # A tracing library's proxy has the driver's class only in ``__class__``.
     modules = " ".join(base.__module__ for base in connection.__class__.__mro__)
-    if "duckdb" in modules:  # Two processes cannot open its file for writing.
+    if "duckdb" in modules:  # Only one process can open a DuckDB file for writing.
         return False
     if "sqlite" not in modules and "sqlcipher" not in modules:
         return True
@@ -86,7 +88,7 @@ def _database_paths(connection: Any) -> list[str]:
 def _pragma(connection: Any, name: str) -> list[Any]:
     """Return no rows for a connection that is closed, or belongs to another thread."""
     with suppress(Exception), closing(connection.cursor()) as cursor:
-        cursor.row_factory = None  # The application's may return no tuples.
+        cursor.row_factory = None  # The application's factory may return no tuples.
         return list(cursor.execute(f"PRAGMA {name}"))
     return []
 

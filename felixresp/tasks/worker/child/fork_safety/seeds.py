@@ -10,14 +10,15 @@ from felixresp.tasks.worker.child.fork_safety.objects import instances_of
 from felixresp.tasks.worker.options import log
 
 _GENERATORS = "numpy.random.Generator", "numpy.random.RandomState"
-_GENERATORS_MAX = 100  # The search for their holders is slower with each.
+_GENERATORS_MAX = 100  # Each generator slows the search for its holders.
 # A seed from the operating system has 128 random bits, so it is hardly ever shorter.
 _SHORT_SEED_BITS = 96
-_REPLAYED_KEYS_MAX = 20_000  # MT19937 makes a new key for every 624 numbers.
+# MT19937 has a new key after 624 numbers, so a replay covers 12 million of them.
+_REPLAYED_KEYS_MAX = 20_000
 
 
 class Generators:
-    """Create this after the import."""
+    """The generators that exist when this object is created, after the import."""
 
     def __init__(self) -> None:
         self._unseeded_global = _unseeded_global_generator()
@@ -77,7 +78,9 @@ def _holders_of(generators: tuple[Any, ...]) -> list[Any]:
     scikit-learn has such defaults, which no application can move into a start hook.
     The defaults of a compiled function have no holder that Python knows.
     """
-    ignored = {id(generators)}  # A list would be copied into a tuple, a new holder.
+    # The generators must come as a tuple. get_referrers would copy a list into a new
+    # tuple, which Python 3.14 reports as one more holder.
+    ignored = {id(generators)}
     for function in instances_of("types.FunctionType"):
         if "-packages/" in function.__code__.co_filename:
             ignored |= {id(function.__defaults__), id(function.__kwdefaults__)}
