@@ -73,18 +73,20 @@ class Preloader:
             return await self._fork_in_time(descriptors)
 
     def close(self) -> None:
-        """Start no more forks, and interrupt an import or a request."""
+        """Start no more forks, and interrupt an import or a request that hangs."""
         self._is_closed = True
-        if self._lock.locked():
-            self._kill()
+        if self._has_loaded:
+            # A request gets time to end, since a killed process deletes no files.
+            asyncio.get_running_loop().call_later(_EXIT_S, self._kill_if_busy)
+        else:
+            self._kill_if_busy()
 
     async def wait_closed(self) -> None:
-        """End the preloading process. Call this after the last fork has ended."""
-        async with self._lock:
-            if self._has_loaded:
-                with suppress(OSError):  # The process may have died.
-                    self._socket.send(ipc.FORKS_ENDED)
-            await self._end()
+        """End the preloading process. Call this after the last fork and request."""
+        if self._has_loaded:
+            with suppress(OSError):  # The process may have died.
+                self._socket.send(ipc.FORKS_ENDED)
+        await self._end()
 
     async def _fork_in_time(self, descriptors: Sequence[int]) -> Fork:
         limit_s = _FORK_S if self._has_loaded else self._options.start_timeout
@@ -137,6 +139,10 @@ class Preloader:
         status = await self._process.wait()
         self._process, self._has_loaded = None, False
         return describe_exit(status)
+
+    def _kill_if_busy(self) -> None:
+        if self._lock.locked():
+            self._kill()
 
     def _kill(self) -> None:
         if self.pid:

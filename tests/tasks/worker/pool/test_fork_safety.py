@@ -17,7 +17,7 @@ from tests.tasks.worker.conftest import has_ended
 
 slow = pytest.mark.slow
 SHOP = """
-import atexit, fcntl, gzip, os, sqlite3, tempfile, weakref
+import atexit, fcntl, gzip, os, signal, sqlite3, tempfile, weakref
 from tests.tasks.worker.sample import _began, app
 _began("imported")
 {code}
@@ -70,6 +70,8 @@ weakref.finalize(audit, print, "finalizer", file=audit.text)
 @app.on_start
 def open_more():
     audit.late, audit.packed = open("late", "a"), gzip.open(f"{os.getpid()}.gz", "wt")
+    if len(open("opened").readlines()) == 3:
+        signal.pause()  # The stop will find the last fork in its start hook.
 def write():
     for file in audit.text, audit.late, audit.packed:
         print("job", file=file)
@@ -79,11 +81,11 @@ def write():
     worker = preload(code)
 
     pids = [in_a_fork("write()") for _ in range(2)]
+    until(lambda: len(worker.pids("opened")) == 3)
     assert worker.stop() == 0
 
-    forks = len(worker.pids("opened"))
     lines = sorted((tmp_path / "text").read_text().split())
-    assert lines == ["atexit"] * forks + ["finalizer"] * forks + ["job"] * 2
+    assert lines == ["atexit"] * 2 + ["finalizer"] * 2 + ["job"] * 2
     assert (tmp_path / "binary").read_text() == "job\n" * 2
     assert (tmp_path / "late").read_text() == "job\n" * 2
     for pid in pids:
@@ -162,12 +164,35 @@ def test_temporary_files_are_deleted_after_the_last_fork(preload, tmp_path):
 
 
 @slow
+def test_temporary_files_are_deleted_if_a_stop_meets_a_fork_request(preload, tmp_path):
+    """The preloading process answers the request only after the stop has begun."""
+    before = """
+import os, signal, felixresp.tasks.worker.pool.preload as p
+p._EXIT_S, close = 1000, p.Preloader.close
+def close_and_wake(self):
+    close(self)
+    if self.pid:
+        os.kill(self.pid, signal.SIGCONT)
+p.Preloader.close = close_and_wake
+"""
+    worker = preload(TEMPORARY, before=before)
+    until(lambda: "has started" in worker.log)
+    os.kill(worker.pids("imported")[0], signal.SIGSTOP)
+    in_a_fork("1")
+
+    assert worker.stop() == 0
+
+    assert list(tmp_path.glob("scratch*")) == []
+
+
+@slow
 def test_a_preloading_process_that_is_replaced_deletes_nothing(preload, tmp_path):
     """It misses one request, and then finds its socket closed."""
     before = """
 import os, signal, felixresp.tasks.worker.pool.preload as p
 p._FORK_S, end = 1, p.Preloader._end
 async def wake_and_end(self):
+    p._FORK_S = 1000  # The next preloading process may be slow on a busy machine.
     os.kill(self.pid, signal.SIGCONT)
     return await end(self)
 p.Preloader._end = wake_and_end
