@@ -189,7 +189,6 @@ def test_a_burst_waits_for_a_frozen_worker_that_stays_connected(start, server):
     worker = start("--burst", "--queues=default", before=impatient)
 
     until(lambda: "the burst" in worker.log)
-    frozen.process.send_signal(signal.SIGCONT)
     assert "the burst waits for the claims of worker" in worker.log
 
 
