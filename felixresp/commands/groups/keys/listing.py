@@ -19,10 +19,10 @@ from felixresp.engine.groups.lanes.fields import lane_key
 from felixresp.engine.groups.lanes.key_counts import (
     KeyCounts,
     count_backlog,
-    each_pending,
     failed_attempts,
     name_of,
     split_by_state,
+    with_keys,
 )
 from felixresp.engine.groups.lanes.limits import DeliveryLimits
 from felixresp.engine.groups.lanes.lookahead import run_due
@@ -49,7 +49,8 @@ def keys(ctx: Context, args: Args) -> Answer | Unfinished:
         else:
             raise CommandError(SYNTAX)
     if choice == b"RULES":
-        return admin.key_rules(managed_group(ctx, stream_key, group_name), ctx.now_ms)
+        group = managed_group(ctx, stream_key, group_name)
+        return admin.key_rules(group, ctx.now_ms).text().encode()
     limits = keyed_limits(ctx, stream_key, group_name)
     ctx.at_once(partial(admin.expire_due, limits.group, ctx.now_ms))
     ctx.at_once(partial(run_due, limits.group, ctx.now_ms))
@@ -100,7 +101,7 @@ def _candidates(
         return list(limits.rules.paused)
     if choice == b"FAILING":
         group, failing = limits.group, set[bytes]()
-        for entries in each_pending(limits):
+        for entries in with_keys(limits, list(group.pending)):
             failing.update([key for key, id_ in entries if failed_attempts(group, id_)])
             yield 1
         return failing

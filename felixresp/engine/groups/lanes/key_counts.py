@@ -8,10 +8,10 @@ from typing import Final
 
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import is_hashed, value_of
-from felixresp.engine.groups.lanes.lanes import Lane
+from felixresp.engine.groups.lanes.lanes import Lane, Lanes
 from felixresp.engine.groups.lanes.limits import DeliveryLimits
 from felixresp.engine.groups.lanes.passed_over import Mask, lowest_bit
-from felixresp.engine.ids import EntryID
+from felixresp.engine.ids import MAX_ID, EntryID
 
 # So many cost one unit of work, like one group in an overview.
 _PENDING_PER_UNIT: Final = 5
@@ -50,9 +50,10 @@ def count_backlog(
     return max(count, 0)
 
 
-def each_pending(limits: DeliveryLimits) -> Iterator[list[tuple[bytes, EntryID]]]:
-    """Yield the pending entries with their lanes' keys, one unit of work at a time."""
-    ids = list(limits.group.pending)
+def with_keys(
+    limits: DeliveryLimits, ids: list[EntryID]
+) -> Iterator[list[tuple[bytes, EntryID]]]:
+    """Yield pending entries with their lanes' keys, one unit of work at a time."""
     for at in range(0, len(ids), _PENDING_PER_UNIT):
         yield [
             (lane.key, id_)
@@ -73,13 +74,29 @@ def split_by_state(
     """Move the entries in flight out of ``waiting``, which has each key's backlog."""
     group = limits.group
     lanes = [lane for key in found if (lane := limits.lane_of(key))]
-    if not any(lane.in_flight or lane.owed for lane in lanes):
+    if limits.lanes is None or not any(lane.in_flight or lane.owed for lane in lanes):
         return
-    for entries in each_pending(limits):
+
+    if len(lanes) == 1:
+        ids = _pending_of(limits.lanes, lanes[0])
+    else:
+        ids = list(group.pending)
+    for entries in with_keys(limits, ids):
         for key, id_ in entries:
             if key in found:
                 _count_pending(group, id_, found[key])
         yield 1
+
+
+def _pending_of(lanes: Lanes, lane: Lane) -> list[EntryID]:
+    """Return one lane's pending entries. A lane lists only its owed ones, since a list
+    of those in flight would slow down each poll."""
+    ids: list[EntryID] = []
+    if lane.in_flight:
+        ids += [id_ for id_, owner in lanes.flying.items() if owner is lane]
+    if lane.owed is not None:
+        ids += [sort_key & MAX_ID for sort_key in lane.owed.ids_from(0)]
+    return ids
 
 
 def _count_pending(group: Group, id_: EntryID, counts: KeyCounts) -> None:
