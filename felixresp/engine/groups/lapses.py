@@ -95,7 +95,7 @@ def expire(group: Group, now_ms: int) -> None:
         if handout in due and handout not in renewed:
             handout.timer_ms = 0  # A reconnect must not set it again.
     if connected:
-        _report_lapses(group, connected, now_ms)
+        _report_lapses(group, connected)
     for handout in due:
         if handout in renewed:
             _renew(group, handout, tuple(due[handout]), now_ms)
@@ -263,12 +263,12 @@ def _grant_grace(
     return parts
 
 
-def _report_lapses(group: Group, entries: int, now_ms: int) -> None:
+def _report_lapses(group: Group, entries: int) -> None:
     """Count claims that expired with their worker connected, and warn that the
     visibility timeout may be too short."""
     group.activity.lapsed_connected += entries
     group.ledger.counts["lapsed_while_connected"] += entries
-    if not group.activity.may_log_lapses(now_ms):
+    if not group.ledger.group_log.admits(group, "with claims that lapsed"):
         return
     group.ledger.notices.append(
         f"{group}: {entries} claims lapsed while their workers were connected: if"

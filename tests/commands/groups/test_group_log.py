@@ -11,6 +11,7 @@ from tests.commands.lanes.jobs import Jobs
 GROUP = "group 'g' of stream 's'"
 DIED = "new dead letters; see XDLQ LIST for the reasons, or run XDOCTOR"
 ONE_DIED = "1 new dead letter; see XDLQ LIST for the reason, or run XDOCTOR"
+FOR_TASKS = "; redrive tasks only with felixresp dead redrive"
 LONG_CLAIMS = "visibility-timeout-ms 3600000"
 
 
@@ -82,6 +83,38 @@ def test_the_shared_line_has_a_singular():
     assert jobs.logged() == [f"1 more group, which felixresp queues shows: {ONE_DIED}"]
 
 
+def test_expired_claims_of_many_groups_share_a_line():
+    jobs = Jobs()
+    jobs.add("a")
+    for name in range(NAMED_MAX + 5):
+        jobs.script(
+            f"""
+            XGROUP CREATE s {name} 0
+            XGROUP CONFIG SET s {name} visibility-timeout-ms 100
+            XREADGROUP GROUP {name} w STREAMS s >
+            """
+        )
+
+    jobs.wait(100)
+    assert len(jobs.logged("claims lapsed")) == NAMED_MAX
+
+    jobs.wait(MINUTE_MS)
+    shared = "5 more groups, which felixresp queues shows: with claims that lapsed"
+    assert jobs.logged() == [shared]
+
+
+@pytest.mark.parametrize("rule", ["block", "keep"])
+def test_a_full_dead_letter_queue_names_the_tool_for_tasks(rule):
+    jobs = Jobs(f"max-dead-letters 2 dead-letters-full {rule}")
+
+    jobs.dead_letter(3)
+    jobs.poll()
+    jobs.wait(MINUTE_MS)
+
+    [line] = jobs.logged("XDLQ REDRIVE")
+    assert line.endswith(FOR_TASKS)
+
+
 def at_max_in_flight(jobs):
     jobs.add("a", "b", "c")
     jobs.poll()
@@ -127,7 +160,8 @@ def test_a_limit_is_logged_with_the_command_that_lifts_it(command, value, reach)
         assert f" {value}" in line
         jobs.wait(MINUTE_MS)
 
-    jobs.script(line.rpartition(" with ")[2].replace("NUMBER", "1000000"))
+    advice = line.removesuffix(FOR_TASKS).rpartition(" with ")[2]
+    jobs.script(advice.replace("NUMBER", "1000000"))
     jobs.wait(1000)
     assert jobs.poll() == [jobs.last]
 

@@ -142,6 +142,7 @@ def _warn_of_excess(group: Group) -> None:
         ledger.notices.append(
             f"{group} has reached max-dead-letters {limit}, and goes on until memory is"
             f" short; XDLQ REDRIVE or XDLQ DISCARD some"
+            "; redrive tasks only with felixresp dead redrive"
         )
 
 
@@ -166,7 +167,7 @@ def _warn_if_filling(group: Group) -> None:
             ledger.notices.append(
                 f"{group} has stopped delivering: its dead-letter queue is full;"
                 f" XDLQ REDRIVE or XDLQ DISCARD some, or raise the limit of {limit}"
-                f" with {command}"
+                f" with {command}; redrive tasks only with felixresp dead redrive"
             )
     elif 2 * count >= limit and not letters.warned_half:
         letters.warned_half = True

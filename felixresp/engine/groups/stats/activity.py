@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.stats.duplicates import Duplicates
@@ -10,15 +10,12 @@ if TYPE_CHECKING:
     from felixresp.engine.ids import EntryID
     from felixresp.engine.task_stats import Task
 
-_LOG_INTERVAL_MS: Final = 60_000
-
 
 class Activity:
     """Counts since the server started, and times in unix ms (0 for never)."""
 
     __slots__ = (
         "_finished_at_sample",
-        "_lapses_logged_ms",
         "at_limit_since_ms",
         "duplicates",
         "expired",
@@ -64,7 +61,6 @@ class Activity:
         self.trimmed: dict[int, int] | None = None
         self.trimmed_running: set[EntryID] | None = None  # See trim_losses.py.
         self._finished_at_sample = 0
-        self._lapses_logged_ms = 0
 
     @property
     def finished_since_sample(self) -> int:
@@ -82,11 +78,3 @@ class Activity:
             self.at_limit_since_ms = 0
         elif not self.at_limit_since_ms:
             self.at_limit_since_ms = now_ms
-
-    def may_log_lapses(self, now_ms: int) -> bool:
-        """Rate-limit the warning about expired claims: True at most once a minute."""
-        logged_ms = self._lapses_logged_ms
-        if logged_ms and now_ms < logged_ms + _LOG_INTERVAL_MS:
-            return False
-        self._lapses_logged_ms = now_ms
-        return True

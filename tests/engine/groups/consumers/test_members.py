@@ -174,17 +174,18 @@ def test_a_heartbeat_brings_a_claim_back_to_its_full_time() -> None:
 
 def test_a_lapse_under_an_open_connection_is_counted_and_told_once_a_minute() -> None:
     world = World(entries=3, group_max_attempts=0)
-    world.poll(b"alice", client=7)
-    world.run_to(1000)
-    for _ in range(30):
-        world.poll(b"alice", client=7)
-        world.run_to(world.now_ms + 1000)
+
+    def lapse(times: int) -> None:
+        for _ in range(times):
+            world.poll(b"alice", client=7)
+            world.run_to(world.now_ms + 1000)
+            world.keyspace.ledger.group_log.flush(world.now_ms)
+
+    lapse(31)
     assert len(world.keyspace.ledger.notices) == 1
     assert world.group.activity.lapsed_connected == 31 * 3
 
-    for _ in range(35):
-        world.poll(b"alice", client=7)
-        world.run_to(world.now_ms + 1000)
+    lapse(35)
 
     assert len(world.keyspace.ledger.notices) == 2
 
