@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import asyncio
 import gc
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Final, cast
 
 from felixresp.clock import JUMP_MS, SystemClock
@@ -28,6 +28,7 @@ from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.lanes.carry_over import CarriedLimits
 from felixresp.engine.groups.stored.recovery import (
     store_deadlines,
+    store_key_rules,
     store_polls,
     store_times_again,
     store_windows_again,
@@ -38,7 +39,7 @@ from felixresp.engine.streams.nodes import Node, Slice
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import lose
 from felixresp.engine.value import Value
-from felixresp.log import log_line, restart_process
+from felixresp.log import log_exception, log_line, restart_process
 from felixresp.protocol.reply import Error
 from felixresp.server.backups import Backups
 from felixresp.server.group_commit import Committer
@@ -199,21 +200,29 @@ class Dataset:
         store = self.store
         return store.loaded_ahead() if isinstance(store, SharedStore) else None
 
+    @contextmanager
+    def _reloading(self) -> Iterator[None]:
+        """End the server if any step of a reload fails. Its store is closed by then, or
+        its data is gone from memory, so it could serve nothing."""
+        try:
+            yield
+        except (NoAnswer, TakenOver) as reason:
+            restart_process(str(reason))
+        except Exception as failure:
+            if not isinstance(failure, StoreError | OSError):
+                log_exception()
+            self._fatal(f"the store cannot be opened again: {failure}")
+            raise
+
     def _reopen(self, undo: _Undo | None = None) -> None:
         """Replace the keyspace in memory with the store's state."""
         self.committer.abandon()
         before, self._undo, self._eviction_queue = self.keyspace, None, []
-        try:
-            with watchdog_relaxed():
-                self._free_data(before)
-                self.keyspace, _ = self._open(undo)
-            self.keyspace.inherit_counts(before)
-            self._begin_pruning()
-        except (NoAnswer, TakenOver) as reason:
-            restart_process(str(reason))
-        except (StoreError, OSError) as failure:
-            self._fatal(f"the store cannot be opened again: {failure}")
-            raise
+        with watchdog_relaxed():
+            self._free_data(before)
+            self.keyspace, _ = self._open(undo)
+        self.keyspace.inherit_counts(before)
+        self._begin_pruning()
         self.on_due()
 
     def _free_data(self, keyspace: Keyspace) -> None:
@@ -230,22 +239,24 @@ class Dataset:
         """Reload everything after the store lost batches: later changes in memory may
         depend on them."""
         log_line(f"the latest changes {failure.value}", "error")
-        self._reopen()
-        self.on_reopen(True)
+        with self._reloading():
+            self._reopen()
+            self.on_reopen(True)
 
     def close(self) -> None:
         """Commit and close the store."""
         self.committer.pop_grace.end_all()
         self.finish_undo()
         self.keyspace.ledger.group_log.flush_all()
-        self._store_times()
+        self._store_last_state()
         self.follow_clock()
         self.committer.commit()
         self.store.close()
 
-    def _store_times(self) -> None:
+    def _store_last_state(self) -> None:
         streams = self.keyspace.streams()
         store_deadlines(streams)
+        store_key_rules(streams)
         store_polls(streams)
         self.take_changes(self._clock.now_ms())
 
@@ -438,15 +449,16 @@ class Dataset:
     def reload(self) -> Error | None:
         """DEBUG RELOAD: like a clean stop and start. Watched keys that exist count as
         modified."""
-        self._store_times()
+        self._store_last_state()
         failed = self.save()
         if failed or not self.store.writable():
             return failed or Error(save_failed(self.store.write_error()))
         # The checkpoint includes the batches still in flight to PostgreSQL.
         self.committer.note_durable(self.committer.submitted)
-        before = self.keyspace
-        self.store.close()
-        self._load_again(before)
+        with self._reloading():
+            before = self.keyspace
+            self.store.close()
+            self._load_again(before)
         return None
 
     def _load_again(self, before: Keyspace, undo: _Undo | None = None) -> None:
@@ -473,5 +485,6 @@ class Dataset:
 
     def finish_undo(self) -> None:
         if self.undoing:  # Unless the store has failed meanwhile, and was loaded again.
-            self.store.discard()
-            self._load_again(self.keyspace, self._undo)
+            with self._reloading():
+                self.store.discard()
+                self._load_again(self.keyspace, self._undo)

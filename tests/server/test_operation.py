@@ -102,6 +102,24 @@ def test_a_store_that_cannot_be_opened_again_ends_the_server() -> None:
         assert running.deaths == ["the store cannot be opened again: it is damaged"]
 
 
+@pytest.mark.parametrize("step", ["close", "open"])
+def test_so_does_a_reload_that_fails_in_any_other_way(step, monkeypatch, capfd):
+    def fail(*_):
+        monkeypatch.undo()
+        msg = "a bug"
+        raise ValueError(msg)
+
+    with RunningServer(MemoryStore(Settings())) as running:
+        client = running.connect()
+        monkeypatch.setattr(MemoryStore, step, fail)
+
+        with pytest.raises(Lost):
+            client.call("DEBUG", "RELOAD")
+
+        assert running.deaths == ["the store cannot be opened again: a bug"]
+        assert "ValueError: a bug" in capfd.readouterr().err
+
+
 def _no_space(*_: object) -> bytes:
     raise OSError(errno.ENOSPC, "No space left on device")
 

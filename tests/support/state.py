@@ -15,6 +15,7 @@ from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.collections.member_collection import MemberCollection
 from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.key_rules import KEY_RULES, KeyRule, KeyRules
 from felixresp.engine.groups.timeouts import restart_ms
 from felixresp.engine.ids import MAX_ID
 from felixresp.engine.keys.keyspace import Keyspace
@@ -90,11 +91,21 @@ def describe_producers(producers: Producers | None, now_ms: int) -> History | No
     return replace(history, tracked=tuple(standing))
 
 
+def _key_rules(group: Group, now_ms: int) -> list[KeyRule]:
+    """Without the pauses that are over, which a replay may not have ended yet."""
+    wall_ms = now_ms + group.ledger.wall_ahead_ms
+    rules = KeyRules()
+    rules.load(group.stored_settings().get(KEY_RULES, ""))
+    rules.end_pauses(wall_ms)
+    return sorted(rules.by_key.values())
+
+
 def describe_group(group: Group, now_ms: int = 0) -> dict[str, Any]:
     return {
         "number": group.number,
         "mode": group.mode.name,
         "own settings": dict(group.own_settings),
+        "key rules": _key_rules(group, now_ms),
         "paused": group.paused,
         "learned": group.learned_visibility_ms,
         "head": group.head,

@@ -239,7 +239,7 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"chosen-settings", chosen_settings(group)),
         (b"measured", measured(ctx, group)),
         (b"history-length", _history_length(ctx, group.stream.key)),
-        (b"key-rules", len(admin.key_rules(group, ctx.now_ms).split())),
+        (b"key-rules", admin.key_rules(group, ctx.now_ms).count),
     ]
     return Map(tuple(pairs))
 

@@ -62,7 +62,8 @@ def _get(group: Group, patterns: Sequence[bytes], now_ms: int) -> Map:
     shown, name = shown_settings(group, patterns), KEY_RULES.encode()
     if name not in patterns:
         return shown
-    return Map((*shown.pairs, (name, admin.key_rules(group, now_ms))))
+    rules = admin.key_rules(group, now_ms).text().encode()
+    return Map((*shown.pairs, (name, rules)))
 
 
 def _values(args: Args) -> dict[str, str]:

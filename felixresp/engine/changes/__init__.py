@@ -43,6 +43,6 @@ Change = (
     | GroupCreated | GroupDestroyed | GroupMoved | ConsumerCreated | ConsumerDeleted
     | Delivered | Claimed | Extended | Forced | ReadAhead | Taken | Passed | Finished
     | Died | Redriven | Discarded | Lapsed | HandedBack | Due | Sought | Configured
-    | Charged | Refunded | WindowsShifted | Ready
+    | Charged | Refunded | WindowsShifted | KeyRuleChanged | Ready
 )
 # fmt: on

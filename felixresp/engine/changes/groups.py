@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.consumers.handouts import Consumer
     from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.group import Group
+    from felixresp.engine.groups.lanes.key_rules import KeyRule
 
 COUNT_MAX = 2**63 - 1  # The highest count that a client may set.
 
@@ -208,7 +209,7 @@ class Refunded:
     MUST_WAIT: ClassVar[bool] = False
     WAKES: ClassVar[bool] = False
     WATCHED: ClassVar[bool] = False
-    KIND: ClassVar[int] = 23  # Written as a Lapsed; see window_codec.py.
+    KIND: ClassVar[int] = 23  # Written as a Lapsed; see skippable_codec.py.
     event: ClassVar[bytes] = b""
 
 
@@ -222,7 +223,7 @@ class WindowsShifted:
     MUST_WAIT: ClassVar[bool] = False
     WAKES: ClassVar[bool] = False
     WATCHED: ClassVar[bool] = False
-    KIND: ClassVar[int] = 23  # Written as a Lapsed; see window_codec.py.
+    KIND: ClassVar[int] = 23  # Written as a Lapsed; see skippable_codec.py.
     event: ClassVar[bytes] = b""
 
 
@@ -285,6 +286,20 @@ class Configured:
     WAKES: ClassVar[bool] = False  # A Ready follows if polls may resume.
     WATCHED: ClassVar[bool] = False
     KIND: ClassVar[int] = 27
+    event: ClassVar[bytes] = b""
+
+
+@dataclass(slots=True)
+class KeyRuleChanged:
+    """Replaces the rule of one key, and ends the pauses that were due by then."""
+    target: Group
+    rule: KeyRule
+    wall_ms: int
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = True
+    WAKES: ClassVar[bool] = False  # A Ready follows.
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 23  # Written as a Lapsed; see skippable_codec.py.
     event: ClassVar[bytes] = b""
 
 

@@ -293,7 +293,7 @@ class Charged:
     MUST_WAIT: ClassVar[bool] = False
     WAKES: ClassVar[bool] = False
     WATCHED: ClassVar[bool] = False
-    KIND: ClassVar[int] = 23  # Written as a Lapsed; see window_codec.py.
+    KIND: ClassVar[int] = 23  # Written as a Lapsed; see skippable_codec.py.
     event: ClassVar[bytes] = b""
 
     def __init__(

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from felixresp.config import SETTINGS
-from felixresp.engine.changes import Configured, GroupMoved, Sought
+from felixresp.engine.changes import Configured, GroupMoved, KeyRuleChanged, Sought
 from felixresp.engine.errors import WrongMode
 from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.consumers.learning import forget
@@ -16,7 +16,12 @@ from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.dlq.limit import plan_sweep
 from felixresp.engine.groups.dlq.rule import RULE
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.lanes.key_rules import KEY_RULES
+from felixresp.engine.groups.lanes.key_rules import (
+    KEY_RULES,
+    SMALL_RULES_BYTES,
+    KeyRule,
+    KeyRules,
+)
 from felixresp.engine.groups.lanes.reports import held_back_by, shown_entries_read
 from felixresp.engine.groups.lapses import expire
 from felixresp.engine.groups.modes import (
@@ -66,7 +71,7 @@ def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
     learn-visibility off restores the configured visibility timeout. Raises
     InvalidSetting for a bad value, KeyError for a bad name.
     """
-    own = dict(group.own_settings)
+    own = group.stored_settings()
     for name, text in settings.items():
         if (name, text) in ((RULE, AUTO), (KEY_RULES, "")):
             own.pop(name, None)
@@ -79,7 +84,8 @@ def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
 
 def reset(group: Group, names: Collection[str], now_ms: int) -> None:
     """Give these settings, other than the mode, the values of a new group."""
-    own = {name: text for name, text in group.own_settings.items() if name not in names}
+    stored = group.stored_settings()
+    own = {name: text for name, text in stored.items() if name not in names}
     mode = LEASE.name if group.mode.leases else group.ledger.settings.group_mode
     own |= {
         name: text for name, text in initial_settings(mode).items() if name in names
@@ -105,7 +111,7 @@ def _change_settings(
 def follow_settings(group: Group, now_ms: int) -> None:
     """Pick up changed server settings, except those that the group overrides, and wake
     the readers whose polls were refused."""
-    group.configure(group.own_settings)
+    group.configure(group.stored_settings())
     group.look_ahead()
     if group.starved:
         group.ready()
@@ -116,27 +122,33 @@ def follow_settings(group: Group, now_ms: int) -> None:
 def pause(group: Group, now_ms: int, *, paused: bool) -> None:
     """Pause or resume deliveries."""
     if paused != group.paused:
-        own, learned_ms = dict(group.own_settings), group.learned_visibility_ms
+        own, learned_ms = group.stored_settings(), group.learned_visibility_ms
         _record(group, own, now_ms, learned_ms, paused=paused)
         group.paused_ms = now_ms if paused else 0
         group.activity.resumed_ms = 0 if paused else now_ms
 
 
-def set_key_rules(group: Group, text: str, now_ms: int) -> None:
-    """Like configure(), without its pass over the consumers: workers do this often."""
-    own = group.own_settings | {KEY_RULES: text}
-    if not text:
-        del own[KEY_RULES]
-    _record(group, own, now_ms, group.learned_visibility_ms, paused=group.paused)
+def set_key_rule(group: Group, rule: KeyRule, now_ms: int) -> None:
+    """Replace one key's rule. Workers do this often, so it avoids the pass over the
+    consumers that configure() makes."""
+    rules = group.ensure_key_rules()
+    if rules.size_with(rule) > SMALL_RULES_BYTES:
+        group.record(KeyRuleChanged(group, rule, now_ms + group.ledger.wall_ahead_ms))
+        group.look_ahead()
+        group.ready()
+    else:
+        own = dict(group.own_settings)
+        if text := rules.text_with(rule):
+            own[KEY_RULES] = text
+        _record(group, own, now_ms, group.learned_visibility_ms, paused=group.paused)
 
 
-def key_rules(group: Group, now_ms: int) -> bytes:
+def key_rules(group: Group, now_ms: int) -> KeyRules:
     """Return the rules in force, or the stored ones if the group has no keys now."""
     limits = group.limits
-    if limits is None or not limits.key_field:
-        return group.own_settings.get(KEY_RULES, "").encode(errors="surrogateescape")
-    limits.tick(now_ms)
-    return limits.rules.text().encode()
+    if limits is not None and limits.key_field:
+        limits.tick(now_ms)
+    return group.key_rules or KeyRules()
 
 
 def _record(

@@ -27,6 +27,7 @@ from felixresp.engine.changes import (
     GroupDestroyed,
     GroupMoved,
     HandedBack,
+    KeyRuleChanged,
     Lapsed,
     Passed,
     ReadAhead,
@@ -304,6 +305,17 @@ def apply_configured(group: Group, change: Configured) -> None:
         _switch_to_lease(group, change.deadline_ms)
 
 
+def apply_key_rule_changed(group: Group, change: KeyRuleChanged) -> None:
+    group.touch()
+    rules = group.ensure_key_rules()
+
+    # A standby runs no timers, so without this step it would keep every ended pause.
+    changed_keys = rules.end_pauses(change.wall_ms)
+    changed_keys.append(rules.replace(change.rule))
+    if group.limits is not None:
+        group.limits.follow_rules(changed_keys)
+
+
 def apply_died(group: Group, change: Died) -> None:
     ids = [letter.id for letter in change.letters]
     group.touch(ids)
@@ -453,6 +465,7 @@ GROUP_CHANGES: dict[type[Change], Callable[[Group, Any], object]] = {
     GroupMoved: apply_moved,
     Sought: apply_sought,
     Configured: apply_configured,
+    KeyRuleChanged: apply_key_rule_changed,
     Forced: apply_put_back,
     Died: apply_died,
     Redriven: apply_put_back,

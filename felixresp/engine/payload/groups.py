@@ -127,21 +127,21 @@ def read_masks(stream: Stream, reader: Reader, _now_ms: int) -> None:
 
 def _write(group: Group, now_ms: int) -> Iterator[bytes]:
     letters = {**group.dead_letters.listed, **group.dead_letters.redriven}
-    read = group.entries_read
+    read, own = group.entries_read, group.stored_settings()
     yield _GROUP.pack(
         pack_id(group.head),
         pack_id(group.cursor),
         0 if read is None else _count(read) + 1,
         group.paused,
         _ms(group.learned_visibility_ms),
-        len(group.own_settings),
+        len(own),
         len(group.consumers),
         len(group.ahead),
         len(group.pending),
         len(letters),
         group.name,
     )
-    for setting in group.own_settings.items():
+    for setting in own.items():
         yield _SETTING.pack(*[text.encode(errors=_ANY_BYTES) for text in setting])
     consumer_refs: dict[int, tuple[int, bytes]] = {}
     for consumer_index, consumer in enumerate(group.consumers.values(), 1):

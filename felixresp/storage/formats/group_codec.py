@@ -24,6 +24,7 @@ from felixresp.engine.changes import (
     GroupDestroyed,
     GroupMoved,
     HandedBack,
+    KeyRuleChanged,
     Lapsed,
     Passed,
     ReadAhead,
@@ -56,7 +57,11 @@ from felixresp.storage.formats.fields import (
     write_ids,
     write_target,
 )
-from felixresp.storage.formats.window_codec import decode_change, encode_change
+from felixresp.storage.formats.skippable_codec import (
+    Skippable,
+    decode_change,
+    encode_change,
+)
 
 if COMPILED:
     from felixresp import native
@@ -406,7 +411,7 @@ def _write_lapsed(c: Lapsed) -> bytes:
     return b"".join((head, pack_ids(c.ids), c.how))
 
 
-def _write_as_lapsed(c: Charged | Refunded | WindowsShifted) -> bytes:
+def _write_as_lapsed(c: Skippable) -> bytes:
     text = encode_change(c)
     return _LAPSED.pack(Lapsed.KIND, c.target.number, 0, len(text), 0) + text
 
@@ -416,8 +421,8 @@ def _read_lapsed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     ids, at = unpack_ids(data, at + _LAPSED.size, count)
     how = data[at : at + length]
     group = targets.groups[number]
-    if not ids and (of_windows := decode_change(group, how)) is not None:
-        return of_windows, at + length
+    if not ids and (skippable := decode_change(group, how)) is not None:
+        return skippable, at + length
     return Lapsed(group, tuple(ids), now_ms, how), at + length
 
 
@@ -543,6 +548,7 @@ GROUP_FORMATS: Formats = {
     Charged: (_write_as_lapsed, _read_lapsed),
     Refunded: (_write_as_lapsed, _read_lapsed),
     WindowsShifted: (_write_as_lapsed, _read_lapsed),
+    KeyRuleChanged: (_write_as_lapsed, _read_lapsed),
     Lapsed: (_write_lapsed, _read_lapsed),
     HandedBack: (_write_handed_back, _read_handed_back),
     Finished: (write_finished, _read_finished),

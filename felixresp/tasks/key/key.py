@@ -93,8 +93,8 @@ class Key:
 
         Raises:
             ValueError: The duration is negative, or over a year.
-            redis.ResponseError: The queue's pauses and limits would exceed 256 KiB,
-                which is about 5,900 keys that are UUIDs.
+            redis.ResponseError: The queue's pauses and limits would exceed 5 MiB,
+                which is about 95,000 timed pauses of UUIDs.
         """
         if duration is None:
             self._send("pausekey", self.name, creates=True)

@@ -51,7 +51,7 @@ def test_a_paused_key_gets_no_new_retried_woken_or_redriven_job(key):
 
     assert [jobs.show(f"XGROUP RESUMEKEY s g {key}") for _ in range(2)] == [1, 0]
     assert jobs.poll() == [1, 2, 3, 5]
-    assert "key-rules" not in jobs.group.own_settings
+    assert "key-rules" not in jobs.group.stored_settings()
 
 
 @pytest.mark.parametrize("ahead_ms", [0, 3_600_000])
@@ -333,9 +333,10 @@ def test_mistakes_are_refused(line, error):
 def test_at_the_cap_a_further_rule_is_refused_until_a_pause_ends():
     jobs = Jobs("key-field k")
     names = [f"{n:01000}" for n in range(RULES_BYTES_MAX // 1008 + 1)]
-    jobs.configure(f"key-rules '{' '.join(f'{name}:-1:0:0' for name in names[2:])}'")
+    words = " ".join(f"{name}:-1:0:0" for name in names[2:])
+    jobs.run([*b"XGROUP CONFIG SET s g key-rules".split(), words.encode()])
     jobs.script(f"XGROUP PAUSEKEY s g {names[0]} FOR 10")
 
-    assert "exceed 256 KiB" in jobs.show(f"XGROUP PAUSEKEY s g {names[1]}")
+    assert "exceed 5 MiB" in jobs.show(f"XGROUP PAUSEKEY s g {names[1]}")
     jobs.wait()
     assert jobs.show(f"XGROUP PAUSEKEY s g {names[1]}") == 1

@@ -14,17 +14,19 @@ TIMED, WIDE, RATED, PLAIN = b"timed", b"wide", b"rated", b"plain"
 KEYS = PAUSED, TIMED, WIDE, RATED, PLAIN
 JOBS = list(range(5))  # Of each key.
 GROUP = "workers"
+# Counts of other paused keys. With MANY a change journals only its own rule, and older
+# releases still accept all rules.
+MANY, NEAR_CAP = 5000, RULES_BYTES_MAX // 44 - 5
 
 
 def xgroup(wire: Wire, verb: str, *words: bytes | str | int, stream: str = "jobs"):
     return wire.call("XGROUP", *verb.split(), stream, GROUP, *words)
 
 
-def create(wire: Wire, stream: str = "jobs", *, near_cap: bool = False) -> bytes:
+def create(wire: Wire, stream: str = "jobs", *, others: int = 0) -> bytes:
     """Create the group with its rules, and return them."""
     settings = "key-field", "key", "key-rate", f"9 {HOUR_MS}"
-    others = range(RULES_BYTES_MAX // 44 - 5 if near_cap else 0)
-    filler = " ".join(f"{UUID(int=number)}:-1:0:0" for number in others)
+    filler = " ".join(f"{UUID(int=number)}:-1:0:0" for number in range(others))
     for words in (
         ("CREATE", 0, "MKSTREAM"),
         ("CONFIG SET", *settings, "visibility-timeout-ms", HOUR_MS),
@@ -36,7 +38,7 @@ def create(wire: Wire, stream: str = "jobs", *, near_cap: bool = False) -> bytes
     ):
         xgroup(wire, *words, stream=stream)
     rules = xgroup(wire, "KEYS", "RULES", stream=stream)
-    assert (len(rules) > RULES_BYTES_MAX - 200) == near_cap
+    assert (len(rules) > RULES_BYTES_MAX - 200) == (others == NEAR_CAP)
     return rules
 
 
@@ -45,8 +47,8 @@ def add_jobs(wire: Wire, stream: str = "jobs") -> None:
     wire.call_many([("XADD", stream, "*", *fields) for fields in jobs])
 
 
-def fill(wire: Wire, stream: str = "jobs", *, near_cap: bool = True) -> bytes:
-    rules = create(wire, stream, near_cap=near_cap)
+def fill(wire: Wire, stream: str = "jobs", *, others: int = MANY) -> bytes:
+    rules = create(wire, stream, others=others)
     add_jobs(wire, stream)
     return rules
 

@@ -9,6 +9,8 @@ from felixresp.client.partitions import partition_keys
 from tests.crash.scheduling.key_rules import (
     GROUP,
     HOUR_MS,
+    MANY,
+    NEAR_CAP,
     PLAIN,
     TIMED,
     check,
@@ -92,12 +94,10 @@ def test_partitions_behind_the_router_and_a_grow(tmp_path):
         check_all(node.port, rules)
 
 
-@pytest.mark.parametrize(
-    "near_cap", [False, pytest.param(True, marks=pytest.mark.slow)]
-)
-def test_dump_restore_and_copy_share_no_rules(running, near_cap):
+@pytest.mark.parametrize("others", [0, pytest.param(NEAR_CAP, marks=pytest.mark.slow)])
+def test_dump_restore_and_copy_share_no_rules(running, others):
     wire = running.connect()
-    rules = fill(wire, near_cap=near_cap)
+    rules = fill(wire, others=others)
 
     wire.call("RESTORE", "restored", 0, wire.call("DUMP", "jobs"))
     wire.call("COPY", "jobs", "copied")
@@ -114,9 +114,10 @@ def test_dump_restore_and_copy_share_no_rules(running, near_cap):
     ],
     ids=["pause", "resume", "limit"],
 )
-def test_a_killed_scripts_change_is_undone(running, change):
+@pytest.mark.parametrize("others", [0, pytest.param(MANY, marks=pytest.mark.slow)])
+def test_a_killed_scripts_change_is_undone(running, change, others):
     wire = running.connect()
-    rules = fill(wire, near_cap=False)
+    rules = fill(wire, others=others)
 
     with spinning(running, f"redis.call('xgroup', {change})"):
         pass
@@ -126,7 +127,7 @@ def test_a_killed_scripts_change_is_undone(running, change):
 
 def test_a_timed_pause_ends_after_a_restart_and_wakes_a_reader(tmp_path):
     with RunningServer(STORES["journal"](tmp_path)) as running:
-        fill(running.connect(), near_cap=False)
+        fill(running.connect(), others=0)
 
     with RunningServer(STORES["journal"](tmp_path)) as running:
         reader = running.connect()

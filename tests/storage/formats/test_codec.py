@@ -19,6 +19,7 @@ from felixresp.engine.groups.applying import GROUP_CHANGES
 from felixresp.engine.groups.consumers.handouts import Consumer, Member
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.key_rules import KeyRule
 from felixresp.engine.keys.keyspace import _APPLY, Keyspace
 from felixresp.engine.payload.dump import write_value
 from felixresp.engine.scripts import Function, Script
@@ -32,6 +33,7 @@ from felixresp.storage.formats.codec import (
     Undecodable,
     encode_changes,
 )
+from felixresp.storage.formats.skippable_codec import Skippable
 
 EVERY = typing.get_args(Change)
 # A Flushed is written as what it stands for.
@@ -192,6 +194,10 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     },
     changes.Refunded: {"key": texts, "at_ms": times},
     changes.WindowsShifted: {"by_ms": times, "now_ms": times},
+    changes.KeyRuleChanged: {
+        "rule": st.builds(KeyRule, texts, st.just(-1) | times, counts, counts),
+        "wall_ms": times,
+    },
     changes.HandedBack: {
         "untils": st.dictionaries(ids, times, max_size=5),
         "tallies": tallied,
@@ -295,7 +301,7 @@ def test_every_durable_change_has_a_form_and_a_number_of_its_own() -> None:
     numbers = {kind.KIND for kind in DURABLE}
 
     assert set(FIELDS) == set(DURABLE) == set(FORMATS) - {changes.Flushed}
-    as_lapsed = {changes.Charged, changes.Refunded, changes.WindowsShifted}
+    as_lapsed = set(typing.get_args(Skippable))
     assert len(numbers) == len(set(DURABLE) - as_lapsed)
     assert {kind.KIND for kind in EVERY} - numbers == {0}
 

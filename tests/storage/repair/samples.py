@@ -198,7 +198,7 @@ def _read_stream(stream: Stream, found: Contents) -> None:
         found.ids[job] = waiting.ticket
     for group in stream.groups.values():
         assert group.passed == stream.count_until(group.head)
-    own = {name: group.own_settings for name, group in stream.groups.items()}
+    own = {name: group.stored_settings() for name, group in stream.groups.items()}
     found.values[stream.key] = stream.settings, own, bool(stream.cron)
 
 

@@ -22,7 +22,7 @@ _VALUE_MAX = 10**12
 _BAD_NAME = b"ERR The key's name must have 1 to %d bytes" % NAME_BYTES_MAX
 _NO_KEY_RATE = b"ERR RATE replaces the COUNT of the group's key-rate: set that first"
 _TOO_MANY = (
-    b"ERR The rules of the group's keys would exceed 256 KiB: resume some keys, or"
+    b"ERR The rules of the group's keys would exceed 5 MiB: resume some keys, or"
     b" remove their own limits"
 )
 
@@ -89,15 +89,15 @@ def _options(args: Args, *names: bytes) -> list[int]:
 def _store(ctx: Context, limits: DeliveryLimits, rule: KeyRule, verb: str) -> Reply:
     if rule == limits.rules.of(rule.name):
         return 0
-    group, text = limits.group, limits.rules.text_with(rule)
-    if len(text) > RULES_BYTES_MAX:
+    if limits.rules.size_with(rule) > RULES_BYTES_MAX:
         raise CommandError(_TOO_MANY)
-    admin.set_key_rules(group, text, ctx.now_ms)
+    group = limits.group
+    admin.set_key_rule(group, rule, ctx.now_ms)
     log_action(ctx, f"{verb} key {quoted(rule.name)} in", group.stream.key, group.name)
     return 1
 
 
-_COST = "O(N) where N is the number of keys with rules"
+_COST = "O(log N) where N is the number of keys with rules"
 ROWS: tuple[Row, ...] = (
     Row("XGROUP|LIMITKEY key group name [INFLIGHT count] [RATE count]",
         limit_key, -5, "write @stream @manage", one_key("RW update", at=2),

@@ -96,5 +96,5 @@ def _raise_learned(group: Group, waits_ms: int) -> bool:
 
 
 def _record_learned(group: Group, learned_ms: int) -> None:
-    own = dict(group.own_settings)
+    own = group.stored_settings()
     group.record(Configured(group, own, group.paused, learned_ms, 0))

@@ -1,13 +1,13 @@
 """Rules for single keys: a pause, and limits in place of the group's.
 
-All rules of a group are one of its own settings, so no stored format knows of them. A
-rule is a word of that setting: ``name:until:in-flight:rate``, with the name quoted as
-in a URL.
+All rules of a group are stored as one of its own settings. A rule is a word of that
+setting: ``name:until:in-flight:rate``, with the name quoted as in a URL.
 """
 
 from __future__ import annotations
 
 import re
+from heapq import heapify, heappop, heappush
 from typing import Final, NamedTuple
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
@@ -15,7 +15,10 @@ from felixresp.engine.due import NEVER
 from felixresp.engine.groups.lanes.fields import lane_key
 
 KEY_RULES: Final = "key-rules"
-RULES_BYTES_MAX: Final = 256 * 1024  # Each change stores all rules again.
+RULES_BYTES_MAX: Final = 5 * 1024 * 1024  # Each checkpoint stores all rules again.
+# Up to this size a change journals all rules, which 0.9.0 can read. Above it, a change
+# journals only its own rule, which 0.9.0 skips.
+SMALL_RULES_BYTES: Final = 16 * 1024
 UNTIL_RESUMED: Final = -1
 _WORD: Final = re.compile(r"([\w.~%-]+):(-1|\d{1,14}):(\d{1,13}):(\d{1,13})", re.ASCII)
 
@@ -43,6 +46,11 @@ def _parse(word: str) -> KeyRule | None:
     return KeyRule(unquote_to_bytes(name), int(until_ms), int(in_flight), int(rate))
 
 
+def _size_of(word: str) -> int:
+    """Return the bytes that the word takes in the setting, with its separator."""
+    return len(word) + 1 if word else 0
+
+
 def is_valid(text: str) -> bool:
     """Whether a server could have written this value of the setting."""
     if len(text) > RULES_BYTES_MAX:
@@ -53,17 +61,28 @@ def is_valid(text: str) -> bool:
 
 
 class KeyRules:
-    """The rules in force for one group, by the key of their lanes."""
+    """The rules of one group, by the key of their lanes."""
 
-    __slots__ = ("_keys", "_loaded", "by_key", "count", "next_ms", "paused")
+    __slots__ = (
+        "_ends", "_keys", "_size_bytes", "_stored_text", "by_key", "count",
+        "has_been_large", "next_ms", "paused",
+    )  # fmt: skip
 
     def __init__(self) -> None:
         self.by_key: dict[bytes, KeyRule] = {}
         self.count = 0  # Its length, which is quicker to test for each job.
+
         self.paused: dict[bytes, int] = {}  # Each with its ``until_ms``.
         self.next_ms = NEVER  # No pause ends before this time on the wall clock.
+        # A heap of the timed pauses. An entry is stale if ``paused`` has another time.
+        self._ends: list[tuple[int, bytes]] = []
+
         self._keys: dict[str, bytes] = {}  # By the word of their rule.
-        self._loaded = ""  # The setting. It keeps ended pauses until the next change.
+        self._size_bytes = 0
+        self.has_been_large = False  # The rules have exceeded SMALL_RULES_BYTES.
+        # The setting keeps ended pauses until the next change. It is None from a change
+        # of one rule until it is needed again.
+        self._stored_text: str | None = ""
 
     def of(self, name: bytes) -> KeyRule:
         return self.by_key.get(lane_key(name), KeyRule(name))
@@ -71,17 +90,29 @@ class KeyRules:
     def text(self) -> str:
         return " ".join(sorted(self._keys))
 
+    def stored_text(self) -> str:
+        """Return the setting for a store. The words need not be in order, since sorting
+        them for each checkpoint would stall the server."""
+        if self._stored_text is None:
+            self._stored_text = " ".join(self._keys)
+        return self._stored_text
+
     def text_with(self, rule: KeyRule) -> str:
         """Return the setting with this rule in place of its key's."""
         old = _word(self.of(rule.name))
         words = [word for word in self._keys if word != old]
         return " ".join(sorted([*words, _word(rule)])).lstrip()
 
+    def size_with(self, rule: KeyRule) -> int:
+        """Return the length of ``text_with(rule)``, without building the text."""
+        growth = _size_of(_word(rule)) - _size_of(_word(self.of(rule.name)))
+        return max(self._size_bytes + growth - 1, 0)
+
     def load(self, text: str) -> list[bytes]:
         """Take over the setting, and return the keys whose rules have changed."""
-        if text == self._loaded:
+        if text == self._stored_text:
             return []
-        self._loaded, words = text, dict.fromkeys(text.split())
+        self._stored_text, words = text, dict.fromkeys(text.split())
         changed = [key for word, key in self._keys.items() if word not in words]
         for key in changed:
             self._put(KeyRule(self.by_key[key].name))
@@ -90,26 +121,47 @@ class KeyRules:
                 changed.append(self._put(rule))
         return changed
 
+    def replace(self, rule: KeyRule) -> bytes:
+        """Put the rule in place of its key's, and return that key."""
+        self._stored_text = None
+        return self._put(rule)
+
     def end_pauses(self, wall_ms: int) -> list[bytes]:
         """End the pauses whose time is up, and return their keys, earliest first."""
-        ended = sorted(
-            [(ms, key) for key, ms in self.paused.items() if 0 < ms <= wall_ms]
-        )
-        for _, key in ended:
-            self._put(self.by_key[key]._replace(until_ms=0))
-        self.next_ms = min([ms for ms in self.paused.values() if ms > 0], default=NEVER)
-        return [key for _, key in ended]
+        ended: list[bytes] = []
+        while self._ends and self._ends[0][0] <= wall_ms:
+            until_ms, key = heappop(self._ends)
+            if self.paused.get(key) == until_ms:
+                ended.append(self._put(self.by_key[key]._replace(until_ms=0)))
+        self.next_ms = self._ends[0][0] if self._ends else NEVER
+        return ended
 
     def _put(self, rule: KeyRule) -> bytes:
         key = lane_key(rule.name)
         if key in self.by_key:
-            del self._keys[_word(self.by_key.pop(key))]
+            old_word = _word(self.by_key.pop(key))
+            del self._keys[old_word]
+            self._size_bytes -= _size_of(old_word)
             self.paused.pop(key, None)
+
         if word := _word(rule):
             self._keys[word], self.by_key[key] = key, rule
+            self._size_bytes += _size_of(word)
         self.count = len(self.by_key)
+        if self._size_bytes > SMALL_RULES_BYTES:
+            self.has_been_large = True
+
         if rule.until_ms:
             self.paused[key] = rule.until_ms
         if rule.until_ms > 0:
-            self.next_ms = min(self.next_ms, rule.until_ms)
+            self._schedule_end(key, rule.until_ms)
         return key
+
+    def _schedule_end(self, key: bytes, until_ms: int) -> None:
+        heappush(self._ends, (until_ms, key))
+        self.next_ms = min(self.next_ms, until_ms)
+
+        # A pause that is resumed or extended leaves a stale entry in the heap.
+        if len(self._ends) > 2 * len(self.paused):
+            self._ends = [(ms, each) for each, ms in self.paused.items() if ms > 0]
+            heapify(self._ends)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from felixresp.config import Settings
 from felixresp.engine.changes import Charged, Refunded
 from felixresp.engine.due import NEVER
-from felixresp.engine.groups.lanes.key_rules import KEY_RULES, KeyRules
+from felixresp.engine.groups.lanes.key_rules import KeyRules
 from felixresp.engine.groups.lanes.lanes import DroppedLanes, Lane, Lanes
 from felixresp.engine.groups.lanes.rate_limits import Breaker, KeyRate, Rate, RateLimit
 from felixresp.engine.groups.lanes.windows import WHOLE_GROUP
@@ -92,10 +92,13 @@ class DeliveryLimits:
         if shape != self._shape:
             self._shape = shape
             self.drop_lanes()
-        text = self.group.own_settings.get(KEY_RULES, "") if key else ""
-        self._follow_rules(self.rules.load(text))
 
-    def _follow_rules(self, keys: list[bytes]) -> None:
+        # Without a key-field, the group's rules are kept but have no effect.
+        self.rules = self.group.ensure_key_rules() if key else KeyRules()
+        self.key_rate.rules = self.rules
+
+    def follow_rules(self, keys: list[bytes]) -> None:
+        """Apply the changed rules of these keys to their lanes."""
         lanes = self.lanes
         if lanes is None:
             return
@@ -323,7 +326,7 @@ class DeliveryLimits:
         self.now_ms = max(self.now_ms, now_ms)
         if self._resume_ms() <= now_ms:
             wall_ms = now_ms + self.group.ledger.wall_ahead_ms
-            self._follow_rules(self.rules.end_pauses(wall_ms))
+            self.follow_rules(self.rules.end_pauses(wall_ms))
         if self.rate.count:
             self.rate.tick(now_ms)
         key_rate, lanes = self.key_rate, self.lanes

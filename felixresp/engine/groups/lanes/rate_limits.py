@@ -86,11 +86,11 @@ class Rate(RateLimit):
 class KeyRate(RateLimit):
     """A sliding window for each key that has had a hand-out within ``window_ms``."""
 
-    __slots__ = ("_rules",)
+    __slots__ = ("rules",)
 
     def __init__(self, rules: KeyRules) -> None:
         super().__init__(_KEY_SLOTS)
-        self._rules = rules
+        self.rules = rules
 
     @property
     def memory_bytes(self) -> int:
@@ -103,8 +103,8 @@ class KeyRate(RateLimit):
         return windows.latest_ms + self.window_ms if windows.by_key else NEVER
 
     def count_of(self, key: bytes) -> int:
-        if self._rules.count and key in self._rules.by_key:
-            return self._rules.by_key[key].rate or self.count
+        if self.rules.count and key in self.rules.by_key:
+            return self.rules.by_key[key].rate or self.count
         return self.count
 
     def slot_ms_of(self, key: bytes) -> int:

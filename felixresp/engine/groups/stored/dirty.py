@@ -114,7 +114,7 @@ class DirtyRecords:
             entries_read=group.entries_read,
             passed=group.passed,
             next_consumer=group.next_consumer,
-            own_settings=dict(group.own_settings),
+            own_settings=group.stored_settings(),
             paused=group.paused,
             learned_visibility_ms=group.learned_visibility_ms,
             ahead=tuple(sorted(group.ahead)),

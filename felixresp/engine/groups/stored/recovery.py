@@ -8,7 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from felixresp.engine.changes import Extended, HandedBack, Lapsed, WindowsShifted
+from felixresp.engine.changes import (
+    Configured,
+    Extended,
+    HandedBack,
+    Lapsed,
+    WindowsShifted,
+)
 from felixresp.engine.groups.claims import count_down, extend_to, still_claimed
 from felixresp.engine.groups.consumers.handouts import Consumer, HandOut, is_armed
 from felixresp.engine.groups.consumers.members import begin_sweeps
@@ -122,6 +128,17 @@ def _store_deadlines(group: Group) -> None:
         lost_ms = script_ms(group, claim, claim.timed_from_ms)
         if lost_ms and (ids := tuple(still_claimed(group, claim))):
             extend_to(group, ids, claim.handed_ms, claim.deadline_ms + lost_ms)
+
+
+def store_key_rules(streams: Iterable[Stream]) -> None:
+    """Before a stop: journal all rules of the groups that may have journaled single
+    ones. 0.9.0 skips those, and with a standby it may read no further checkpoint."""
+    for stream in streams:
+        for group in stream.groups.values():
+            rules = group.key_rules
+            if rules is not None and rules.has_been_large:
+                own, learned_ms = group.stored_settings(), group.learned_visibility_ms
+                group.record(Configured(group, own, group.paused, learned_ms, 0))
 
 
 def store_polls(streams: Iterable[Stream]) -> None:

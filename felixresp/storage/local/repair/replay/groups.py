@@ -115,7 +115,7 @@ class DoubtfulGroups:
                 apply(change)
             case c.Charged() | c.WindowsShifted():  # A refund's charge may be lost.
                 apply(change)
-            case c.Configured() | c.GroupDestroyed():
+            case c.Configured() | c.KeyRuleChanged() | c.GroupDestroyed():
                 apply(change)
             case _:
                 pass
