@@ -53,6 +53,11 @@ class ProtocolError(Exception):
         self.text = b"ERR Protocol error: " + reason if reason else b""
 
 
+class TooLong(ProtocolError):
+    """An argument exceeds proto-max-bulk-len. This is logged, since its sender is still
+    writing when the connection closes, and seldom reads the error."""
+
+
 class Parser:
     """The incremental parser for one connection.
 
@@ -208,7 +213,8 @@ class Parser:
             raise ProtocolError(b"expected '$', got '%b'" % (line[:1] or b" "))
         size = _parse_integer(line[1:])
         if size is None or not 0 <= size <= self._settings.proto_max_bulk_len:
-            raise ProtocolError(_BAD_SIZE)
+            is_long = self.trusted and size is not None and size > 0
+            raise (TooLong if is_long else ProtocolError)(_BAD_SIZE)
         if not self.trusted and size > _UNAUTHENTICATED_BULK_MAX:
             raise ProtocolError(_UNAUTHENTICATED_SIZE)
         self._bulk_bytes = size

@@ -185,7 +185,7 @@ def test_with_tls(path, tmp_path):
     ],
 )
 def test_other_kinds_of_requests(path, first, first_reply, each, each_reply):
-    with Route(path) as route:
+    with Route(path, client_output_buffer_limit=f"pubsub {32 * MiB} 0 0") as route:
         client = route.connect()
 
         send(client, first)
@@ -276,6 +276,15 @@ def test_a_single_request_beyond_the_limit_is_logged(path, capfd):
         send_until_closed(route.connect(), request([b"MGET", *[VALUE] * 20]))
 
         assert INPUT_LIMIT in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("path", PATHS)
+def test_so_is_an_argument_beyond_its_own_limit(path, capfd):
+    with Route(path, proto_max_bulk_len=MiB) as route:
+        send_until_closed(route.connect(), request([b"ECHO", bytes(MiB + 1)]))
+
+        logged = capfd.readouterr().err
+        assert logged.count("an argument is longer than proto-max-bulk-len") == 1
 
 
 def test_so_is_a_transaction_that_a_router_keeps(capfd):

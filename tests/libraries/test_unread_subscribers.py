@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from conformance.wire import request
 from felixresp.config import MiB
 from tests.libraries.test_long_pipelines import (
+    COUNT,
+    ECHO,
+    ECHOED,
     PATHS,
     VALUE,
     Route,
     expect,
     send,
+    send_until_closed,
     small_sockets,  # noqa: F401
 )
 from tests.support.waiting import until
@@ -20,6 +26,7 @@ from tests.support.wire import Wire
 pytestmark = pytest.mark.slow(everywhere=True)
 
 MESSAGES = 40  # Several times client-output-buffer-bytes.
+CHANNEL = VALUE[:50_000]
 
 
 class Stalled(Route):
@@ -74,12 +81,50 @@ def test_its_subscriptions_change_and_the_replies_keep_their_order(path, resp):
         expect(route.client, b"_\r\n" if resp == 3 else b"$-1\r\n")
 
 
-@pytest.mark.parametrize("path", ["direct", "router"])
-def test_its_replies_stay_within_the_limit_of_subscribers(path):
+@pytest.mark.parametrize("path", PATHS)
+def test_it_is_closed_at_the_limit_of_subscribers(path, capfd):
+    """Between its requests it often has no subscription, and it gets no message."""
+    pair = request([b"SUBSCRIBE", CHANNEL]) + request([b"UNSUBSCRIBE", CHANNEL])
+    with Route(path, client_output_buffer_limit=f"pubsub {5 * MiB} 0 0") as route:
+        client = route.connect()
+
+        send_until_closed(client, pair)
+
+        closed = r"(\d+) bytes wait .* client-output-buffer-limit pubsub"
+        [size] = re.findall(closed, capfd.readouterr().err)
+        assert 5 * MiB <= int(size) < 6 * MiB
+
+
+@pytest.mark.parametrize("path", PATHS)
+def test_one_that_reads_at_the_limit_stays(path):
+    channel = b"c" * 6 * MiB
     with Stalled(path, limit=f"pubsub {5 * MiB} 0 0") as route:
-        send(route.client, request([b"SUBSCRIBE", VALUE[:50_000]]), 80)
+        send(route.client, request([b"SUBSCRIBE", channel]))
+        route.until_subscribers(channel, 1)
+
+        route.expect_messages()
+        route.expect_confirmation(b"subscribe", channel, 2)
+        send(route.client, b"UNSUBSCRIBE c\r\n")
+        route.expect_confirmation(b"unsubscribe", b"c", 1)
+
+
+@pytest.mark.parametrize("path", ["direct", "router"])
+def test_without_a_hard_limit_its_requests_wait_at_the_soft_one(path):
+    with Stalled(path, limit=f"pubsub 0 {5 * MiB} 3600") as route:
+        send(route.client, request([b"SUBSCRIBE", CHANNEL]), 80)
 
         assert 4 * MiB < route.output_when_held_back() < 5 * MiB + len(VALUE)
+
+
+@pytest.mark.parametrize("path", PATHS)
+def test_it_can_write_a_long_pipeline_of_other_requests_before_it_reads(path):
+    with Stalled(path, resp=3) as route:
+        send(route.client, b"UNSUBSCRIBE c\r\n")
+        send(route.client, ECHO, COUNT)
+
+        route.expect_messages()
+        route.expect_confirmation(b"unsubscribe", b"c", 0)
+        expect(route.client, ECHOED, COUNT)
 
 
 def test_its_other_requests_are_still_held_back():
