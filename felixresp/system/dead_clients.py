@@ -3,6 +3,10 @@
 TCP keepalive does that only while no reply is on its way. Otherwise the kernel
 retransmits for 15 minutes. TCP_USER_TIMEOUT would shorten that, but it also disconnects
 a live client that is slow to read. So this asks the kernel how long a client is silent.
+
+Silence alone proves nothing: the kernel tries less and less often, down to once in two
+minutes, and the client's network may be back since the last try. So a client is dead
+only if it does not answer a packet that was sent after its time was up.
 """
 
 from __future__ import annotations
@@ -12,6 +16,7 @@ import logging
 import socket
 import struct
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from felixresp.system.descriptors import keep_alive
@@ -26,10 +31,38 @@ _RETRANSMIT_MS: Final = 900_000  # As long as on a socket that is open.
 _TCP_INFO: Final = struct.Struct("3xB40xI4xII")
 
 
-class _Watched(NamedTuple):
+class _Silence(NamedTuple):
+    silent_ms: int  # Since the peer's last packet.
+    sent_ms: int  # Since data was last sent to it, also as a retransmission.
+    # Unanswered probes. They go to a peer with a zero window, or with no route to it.
+    probes: int
+
+
+@dataclass(slots=True)
+class _Watched:
     sock: socket.socket
     limit_s: int  # Of silence.
     due_s: float  # It cannot reach the limit earlier.
+
+    # The kernel does not tell when it sent a probe, so the checks count them.
+    probes_at_limit: int | None = None
+    probes_at_last_check: int = 0
+
+    def is_dead(self, silence: _Silence) -> bool:
+        """Whether a packet that was sent after the limit has had time for an answer.
+        From the limit on, this is called at each tick."""
+        since_limit_ms = silence.silent_ms - 1000 * self.limit_s
+        if since_limit_ms < 0:
+            self.probes_at_limit, self.probes_at_last_check = None, 0
+            return False
+
+        if self.probes_at_limit is None:
+            self.probes_at_limit = silence.probes
+        overdue_probes = min(self.probes_at_last_check, silence.probes)
+        self.probes_at_last_check = silence.probes
+
+        is_probe_overdue = overdue_probes >= max(_PROBES, self.probes_at_limit + 1)
+        return is_probe_overdue or _ANSWER_MS <= silence.sent_ms <= since_limit_ms
 
 
 class DeadClientWatch:
@@ -38,7 +71,7 @@ class DeadClientWatch:
         self._watched: dict[int, _Watched] = {}  # By descriptor; some are closed.
 
     def add(self, sock: socket.socket, keepalive_s: int) -> None:
-        """Disconnect it after twice ``keepalive_s`` of silence; never with 0."""
+        """Disconnect it when out of reach for twice ``keepalive_s``; never with 0."""
         keep_alive(sock, keepalive_s)
         if keepalive_s and IS_LINUX:
             if not self._watched:
@@ -50,15 +83,18 @@ class DeadClientWatch:
     def _tick(self) -> None:
         now_s, dead_hosts = self._loop.time(), []
         for fd in [fd for fd, each in self._watched.items() if each.due_s <= now_s]:
-            sock, limit_s, _ = self._watched.pop(fd)
-            with suppress(OSError):  # It is closed.
-                silent_s, is_answer_overdue = _read_silence(sock)
-                if silent_s >= limit_s and is_answer_overdue:
-                    dead_hosts.append(sock.getpeername()[0])
-                    _disconnect(sock)
+            watched = self._watched.pop(fd)
+
+            # The socket may be closed. Under QEMU, TCP_INFO is too short to tell more.
+            with suppress(OSError, struct.error):
+                silence = _read_silence(watched.sock)
+                if watched.is_dead(silence):
+                    dead_hosts.append(watched.sock.getpeername()[0])
+                    _disconnect(watched.sock)
                 else:
-                    due_s = now_s + limit_s - silent_s
-                    self._watched[fd] = _Watched(sock, limit_s, due_s)
+                    watched.due_s = now_s + watched.limit_s - silence.silent_ms / 1000
+                    self._watched[fd] = watched
+
         if self._watched:
             self._loop.call_later(_TICK_S, self._tick)
         if len(dead_hosts) == 1:
@@ -78,13 +114,7 @@ def _disconnect(sock: socket.socket) -> None:
     sock.shutdown(socket.SHUT_RDWR)
 
 
-def _read_silence(sock: socket.socket) -> tuple[float, bool]:
-    """Return the seconds since the peer's last packet, and whether it owes an answer.
-
-    A live peer that reads nothing is asked only every two minutes, so silence alone
-    proves nothing. Probes go to a peer with a zero window, or with no route to it.
-    """
+def _read_silence(sock: socket.socket) -> _Silence:
     info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
     probes, sent_ms, data_ms, ack_ms = _TCP_INFO.unpack(info)
-    silent_ms = min(data_ms, ack_ms)
-    return silent_ms / 1000, probes >= _PROBES or _ANSWER_MS <= sent_ms < silent_ms
+    return _Silence(min(data_ms, ack_ms), sent_ms, probes)

@@ -65,7 +65,7 @@ def has_ended(sock):
 
 
 def silent_s(sock):
-    return dead_clients._read_silence(sock)[0]
+    return dead_clients._read_silence(sock).silent_ms / 1000
 
 
 def fill(sock):
@@ -107,6 +107,47 @@ def test_a_client_that_reads_nothing_stays_until_it_vanishes(connect):
     watch_until(lambda: has_ended(dead) and silent_s(live) > 1.2 * LIMIT_S, keepalives)
 
     assert not has_ended(live)
+
+
+@pytest.mark.parametrize(
+    ("checks", "is_dead"),
+    [
+        # Each check has the seconds of silence, those since a send, and the probes.
+        ([(121, 19, 0), (200, 98, 0)], False),  # The last try was before the limit.
+        ([(204.5, 0.5, 0)], False),  # The answer may be on its way.
+        ([(205, 1, 0)], True),
+        ([(120, 999, 9), (200, 999, 9)], False),
+        ([(120, 999, 9), (204, 999, 10)], False),
+        ([(120, 999, 9), (204, 999, 10), (205, 999, 10)], True),
+        ([(120, 999, 0), (121, 999, 2), (122, 999, 2)], False),
+        ([(120, 999, 3), (121, 999, 4), (1, 999, 0), (120, 999, 5)], False),
+    ],
+)
+def test_only_a_packet_sent_after_the_limit_counts(checks, is_dead):
+    watched = dead_clients._Watched(None, limit_s=120, due_s=0)
+
+    verdicts = [
+        watched.is_dead(dead_clients._Silence(1000 * silent, 1000 * sent, probes))
+        for silent, sent, probes in checks
+    ]
+
+    assert verdicts == [False] * (len(checks) - 1) + [is_dead]
+
+
+def test_a_client_whose_kernel_tells_too_little_is_left_alone(connect, caplog):
+    class UnderQemu(socket.socket):
+        def getsockopt(self, *args):
+            return super().getsockopt(*args)[:4]
+
+    (server, _), (clock, vanished) = connect(), connect()
+    vanish(vanished)
+    clock.send(b"reply")
+
+    with UnderQemu(fileno=server.detach()) as short:
+        watch_until(lambda: has_ended(clock), {short: KEEPALIVE_S, clock: KEEPALIVE_S})
+
+        assert not has_ended(short)
+    assert caplog.messages == [f"1 unreachable client is disconnected, at {HOST}"]
 
 
 def test_closed_sockets_are_forgotten(connect):
