@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import os
 from argparse import Namespace
+from contextlib import suppress
 from itertools import chain
 
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import existing_queue
 from felixresp.cli.output.json_text import json_line
-from felixresp.client.errors import FatalError
+from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.reply_maps import named
+from felixresp.job_format import CELERY_FOLLOW_MAX_MS, GROUP
 from felixresp.text.escaping import printable
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.connection import Client
@@ -54,14 +57,20 @@ def add_parser(commands: Subparsers) -> None:
 def _run(server: Client, args: Namespace) -> int:
     found = existing_queue(server, args.key)
     name, streams, now = found.key, found.queue.streams, found.now
-    task, positional, named, *pairs = map(
+    task, positional, keywords, *pairs = map(
         os.fsencode, (args.task, args.args, args.kwargs, *args.field)
     )
     try:
-        fields = new_fields(task, positional, named, pairs, now)
+        fields = new_fields(task, positional, keywords, pairs, now)
         key = stream_for(name, [stream.key for stream in streams], fields)
     except ValueError as error:
         raise FatalError(str(error)) from None
+
+    # Celery's workers make a dead letter of each entry that has no message for them.
+    if b"message" not in dict(fields) and _is_of_celery(server, key):
+        msg = f"{printable(name)} is a Celery queue: send the task with celery call"
+        raise FatalError(msg)
+
     if not confirmed(f"Enqueue {content(fields)} in {printable(key)}?", args):
         print("Nothing was enqueued.")
         return 1
@@ -74,3 +83,10 @@ def _run(server: Client, args: Namespace) -> int:
     line = json_line({"id": id_}, **own, key=key)
     print(line if args.json else f"Enqueued {printable(id_)}{where}.")
     return 0
+
+
+def _is_of_celery(server: Client, key: bytes) -> bool:
+    with suppress(ReplyError):  # The group is missing, or the user may not see it.
+        reply = server.ask("XGROUP", "CONFIG", "GET", key, GROUP, "follow-max-ms")
+        return b"%d" % CELERY_FOLLOW_MAX_MS in named(reply).values()
+    return False

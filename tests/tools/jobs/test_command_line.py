@@ -8,6 +8,7 @@ import pytest
 from felixresp.cli import web
 from felixresp.cli.admin import dead
 from felixresp.cli.server_argument import parse_with_server
+from felixresp.job_format import CELERY_FOLLOW_MAX_MS
 from felixresp.tasks import App, JobCancelled
 from felixresp.tools.web import serving
 
@@ -138,6 +139,18 @@ def test_enqueue_stores_what_was_typed(call, redis):
 def test_a_mistake_enqueues_nothing(call, redis, args, error):
     assert error in call(f"jobs enqueue {args} --yes", status=1)
     assert (redis.keys(), redis.xlen("mail")) == (["mail"], 3)
+
+
+def test_a_celery_queue_takes_only_celerys_messages(call, redis):
+    redis.xgroup_create("celery", "workers", mkstream=True)
+    mark = f"follow-max-ms {CELERY_FOLLOW_MAX_MS}"
+    redis.execute_command(f"XGROUP CONFIG SET celery workers {mark}")
+
+    for job in "shop.add", "--field kind=ping":
+        assert "is a Celery queue" in call(f"jobs enqueue celery {job} --yes", status=1)
+    assert redis.xlen("celery") == 0
+
+    assert "Enqueued" in call("jobs enqueue celery --field message={} --yes")
 
 
 @pytest.mark.parametrize(
