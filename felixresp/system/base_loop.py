@@ -1,11 +1,16 @@
-"""An asyncio event loop whose closed connections leave no reference cycles."""
+"""Corrections to asyncio's event loop: its closed connections leave no reference
+cycles, and its failed accepts do not flood the log."""
 
 from __future__ import annotations
 
 import asyncio
 from asyncio import selector_events
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import Any, Final
+
+_ACCEPT_FAILED: Final = "socket.accept() out of system resource"  # In asyncio's words.
+_LOG_INTERVAL_S: Final = 60
 
 
 def drop_tracebacks(error: BaseException | None) -> None:
@@ -44,3 +49,22 @@ class _SocketTransport(selector_events._SelectorSocketTransport):  # type: ignor
 class BaseLoop(asyncio.SelectorEventLoop):
     def _make_socket_transport(self, *args: Any, **options: Any) -> Any:
         return _SocketTransport(self, *args, **options)
+
+
+def limit_accept_errors(warn: Callable[[str], None]) -> None:
+    """Have the running loop warn once a minute while it cannot accept connections. At
+    the limit on open files, asyncio would log hundreds of tracebacks a second."""
+    quiet_until_s = 0.0
+
+    def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        nonlocal quiet_until_s
+        if context["message"] != _ACCEPT_FAILED:
+            loop.default_exception_handler(context)
+        elif loop.time() >= quiet_until_s:
+            quiet_until_s = loop.time() + _LOG_INTERVAL_S
+            warn(
+                f"new HTTP connections must wait ({context['exception'].strerror}):"
+                " raise the limit on open files (ulimit -n)"
+            )
+
+    asyncio.get_running_loop().set_exception_handler(handle)

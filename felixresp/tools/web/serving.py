@@ -8,6 +8,8 @@ from contextlib import suppress
 
 from aiohttp import web
 
+from felixresp.log import log_line
+from felixresp.system.base_loop import limit_accept_errors
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.application import Application
 
@@ -44,6 +46,7 @@ async def _serve(application: Application, listen: str, port: int, root: str) ->
         shutdown_timeout=_SHUTDOWN_S,
     )
     await runner.setup()
+    limit_accept_errors(log_line)
     try:
         await web.TCPSite(runner, None if listen == "*" else listen, port).start()
         host, real_port, *_ = min(runner.addresses)

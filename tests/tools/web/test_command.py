@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import resource
+import socket
 import subprocess
 import sys
+from contextlib import ExitStack
 from urllib.request import urlopen
 
 import pytest
 
 from tests.support import fork_server
 from tests.support.extras import advice_for
+from tests.support.needs import needs
 from tests.support.server_process import HOST, ServerProcess
-from tests.tools.web.process import pages
+from tests.support.waiting import WAIT_S, until
+from tests.tools.web.process import dashboard, pages
 
 pytestmark = pytest.mark.slow(everywhere=True)
 
@@ -21,6 +26,22 @@ def test_it_serves_the_pages_until_it_is_told_to_end(server: ServerProcess) -> N
     with pages(server.url) as address, urlopen(f"{address}/") as answer:
         assert answer.status == 200
         assert answer.headers["Content-Type"] == "text/html; charset=utf-8"
+
+
+@pytest.mark.slow
+@needs("prlimit")
+def test_at_its_limit_on_open_files_it_logs_one_line(server: ServerProcess) -> None:
+    with dashboard(server.url) as web:
+        resource.prlimit(web.pid, resource.RLIMIT_NOFILE, (40, 40))
+        with ExitStack() as browsers:
+            for _ in range(60):
+                browsers.enter_context(socket.create_connection((HOST, web.port)))
+            until(lambda: len(web.lines) > 1)
+
+        with urlopen(f"http://{HOST}:{web.port}/", timeout=WAIT_S) as answer:
+            assert answer.status == 200
+        [_, line] = web.lines
+        assert "raise the limit on open files" in line
 
 
 @pytest.mark.parametrize("package", ["aiohttp", "jinja2", "redis", "prometheus_client"])
