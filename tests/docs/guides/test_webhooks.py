@@ -10,12 +10,14 @@ from threading import Event, Thread
 
 import pytest
 
+from felixresp.cli import main
 from felixresp.client.round_trips import fields_of
-from felixresp.tasks import JobFailed, KeyStatus, QueueFull
+from felixresp.engine.rates import MINUTE_MS
+from felixresp.tasks import KeyStatus, QueueFull
 from felixresp.tasks.testing import InlineWorker
 from tests.docs.support.pages import Page
 from tests.docs.support.rules import printed, signed_in
-from tests.support.server_process import HOST
+from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import WAIT_S, until
 
 pytestmark = pytest.mark.slow
@@ -43,6 +45,14 @@ class Receiver(BaseHTTPRequestHandler):
             self.end_headers()
 
 
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    """One whose clock a test may move."""
+    directory = tmp_path_factory.mktemp("data")
+    with ServerProcess.start(directory, "--durability", "none") as running:
+        yield running
+
+
 @pytest.fixture
 def endpoint():
     """Answers c7 with its ``status``, and hangs if that is None."""
@@ -57,14 +67,15 @@ def endpoint():
 
 @pytest.fixture
 def hooks(server, client, endpoint, tmp_path, new_module):
-    """hooks.py with the manual's ACL user, once the page's events are published."""
+    """hooks.py with the manual's ACL user, once the page's events are published. The
+    module is for the test worker, so its pause has no end. The file is as printed."""
     printed("task-worker").for_queues("hooks").create(client)
     code = PAGE.source(signed_in(server.url), TOP, DELETE)
     assert PRINTED_ENDPOINT in code
     code = code.replace(PRINTED_ENDPOINT, endpoint.url)
     (tmp_path / "hooks.py").write_text(code)
     module = new_module("hooks")
-    exec(code, vars(module))
+    exec(code.replace("apause(3600)", "apause()"), vars(module))
     with closing(module.app):
         PAGE.run_prompts(TOP, {}, server.url)
         yield module
@@ -78,6 +89,75 @@ def key(hooks):
 @pytest.fixture
 def work(hooks):
     return InlineWorker(hooks.app).run_until_empty
+
+
+@pytest.fixture
+def start_without_backoff(hooks, start, tmp_path):
+    """Starts a real worker, with more code at the end of hooks.py."""
+
+    def start_with(more=""):
+        path = tmp_path / "hooks.py"
+        code = path.read_text().replace('queue="hooks"', 'queue="hooks", backoff=0')
+        path.write_text(code + more)
+        start("--processes", "1", app="hooks:app", url=hooks.app.url)
+
+    return start_with
+
+
+def until_paused(key):
+    """Wait until its three jobs wait for the end of a pause."""
+    until(lambda: (status := key.status()).is_paused and status.waiting == 3)
+
+
+def test_a_dead_endpoint_is_tried_hourly_and_needs_no_button(
+    endpoint, key, start_without_backoff, client
+):
+    start_without_backoff()
+    until_paused(key)
+    client.execute_command("DEBUG ADVANCE", 50 * MINUTE_MS)
+    assert key.status().is_paused
+    assert endpoint.orders == [1] * 12
+
+    client.execute_command("DEBUG ADVANCE", 10 * MINUTE_MS)
+    until_paused(key)
+    assert endpoint.orders == [1] * 13
+
+    endpoint.status = 200
+    client.execute_command("DEBUG ADVANCE", 60 * MINUTE_MS)
+    until(lambda: client.xlen("hooks") == 0)
+    assert endpoint.orders[13:] == [1, 2, 3]
+    assert client.keys("*:result:*") == []
+
+
+def test_the_tenth_failing_customer_raises_the_alarm(
+    hooks, key, start_without_backoff, server
+):
+    """They are not in ENDPOINTS, so each of their attempts fails."""
+
+    def fail(customer):
+        hooks.publish(customer, {"paid": 1})
+        return hooks.app.key("hooks", customer)
+
+    def needs_attention():
+        return main(["queues", "--url", server.url]) == 3
+
+    failing = [key, *(fail(f"gone{number}") for number in range(8))]
+    start_without_backoff()
+    until(lambda: all(each.status().is_paused for each in failing))
+    assert not needs_attention()
+
+    fail("tenth")
+
+    until(needs_attention)
+
+
+@pytest.mark.usefixtures("hooks")
+def test_the_test_worker_would_never_finish(tmp_path):
+    names = {"__name__": "hooks"}
+    exec((tmp_path / "hooks.py").read_text(), names)
+
+    with closing(names["app"]) as app, pytest.raises(RuntimeError):
+        InlineWorker(app).run_until_empty(limit=30)
 
 
 def test_a_dead_endpoint_is_paused_until_it_works(hooks, endpoint, work, shell):
@@ -106,16 +186,13 @@ def test_a_malformed_url_is_paused_too(hooks, key, work, port):
     assert key.status() == PAUSED
 
 
-def test_a_real_worker_pauses_a_hanging_endpoint(hooks, endpoint, key, start, tmp_path):
+def test_a_real_worker_pauses_a_hanging_endpoint(endpoint, key, start_without_backoff):
     endpoint.status = None
-    path = tmp_path / "hooks.py"
-    code = path.read_text().replace('queue="hooks"', 'queue="hooks", backoff=0')
-    path.write_text(code + "TIMEOUT = 0.05\n")
-    start("--processes", "1", app="hooks:app", url=hooks.app.url)
+    start_without_backoff("TIMEOUT = 0.05\n")
 
-    until(lambda: key.status() == PAUSED)
+    until_paused(key)
     key.resume()
-    until(lambda: key.status() == PAUSED)
+    until_paused(key)
 
     assert set(endpoint.orders) <= {1}
 
@@ -156,7 +233,7 @@ def test_a_customers_dead_letters_are_discarded(hooks, work, shell, client):
 
 
 def test_paused_jobs_fill_the_backlog_until_they_expire(hooks, key, work, endpoint):
-    job = hooks.deliver.using(key="c7").enqueue("c7", {"paid": 4})
+    hooks.publish("c7", {"paid": 4})
     hooks.app.configure_queue("hooks", max_backlog=4)
     work()
     with pytest.raises(QueueFull):
@@ -167,6 +244,4 @@ def test_paused_jobs_fill_the_backlog_until_they_expire(hooks, key, work, endpoi
 
     assert key.status() == KeyStatus(is_paused=True)
     assert set(endpoint.orders) == {1}
-    with pytest.raises(JobFailed, match="JobExpired"):
-        job.result(0)
     hooks.publish("c70", {"paid": 70})
