@@ -178,7 +178,8 @@ def test_a_lapse_under_an_open_connection_is_counted_and_told_once_a_minute() ->
     def lapse(times: int) -> None:
         for _ in range(times):
             world.poll(b"alice", client=7)
-            world.run_to(world.now_ms + 1000)
+            world.keyspace.now_ms = world.now_ms + 1000
+            world.run_to(world.keyspace.now_ms)
             world.keyspace.ledger.group_log.flush(world.now_ms)
 
     lapse(31)
