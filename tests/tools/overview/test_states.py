@@ -67,6 +67,19 @@ def test_an_open_breaker_needs_attention_until_a_probe_is_acknowledged():
     assert group(driver)["state"] == "runs"
 
 
+def test_an_open_breaker_needs_attention_only_for_keys_that_are_not_paused():
+    clocked, driver = started("breaker '1 1000' key-field k")
+    driver.script("XADD s 1-0 k a\n XPOLL s g a\n XNACK s g FAIL IDS 1 1-0")
+    driver.script("XGROUP PAUSEKEY s g a")
+    clocked.advance(MINUTE_MS)
+    assert overview(driver)["states"]["look"] == 0
+
+    driver.script("XADD s 2-0 k b")
+    clocked.advance(MINUTE_MS)
+
+    assert group(driver)["state"] == "breaker"
+
+
 @pytest.mark.parametrize(
     ("settings", "deliverable"),
     [
