@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 KEPT_MS: Final = 7 * 86_400_000
 SLICE: Final = 500  # Letters discarded at once.
 _SOON_MS: Final = 1000
+_ADVICE_FOR_TASKS: Final = "redrive tasks only with felixresp dead redrive"
 _DISCARDED: Final = Events(
     "dead letter was discarded: it was beyond max-dead-letters and over 7 days old",
     "dead letters were discarded: they were beyond max-dead-letters and over 7 days"
@@ -141,8 +142,7 @@ def _warn_of_excess(group: Group) -> None:
     if ledger.group_log.admits(group, "going on beyond max-dead-letters"):
         ledger.notices.append(
             f"{group} has reached max-dead-letters {limit}, and goes on until memory is"
-            f" short; XDLQ REDRIVE or XDLQ DISCARD some"
-            "; redrive tasks only with felixresp dead redrive"
+            f" short; XDLQ REDRIVE or XDLQ DISCARD some; {_ADVICE_FOR_TASKS}"
         )
 
 
@@ -167,7 +167,7 @@ def _warn_if_filling(group: Group) -> None:
             ledger.notices.append(
                 f"{group} has stopped delivering: its dead-letter queue is full;"
                 f" XDLQ REDRIVE or XDLQ DISCARD some, or raise the limit of {limit}"
-                f" with {command}; redrive tasks only with felixresp dead redrive"
+                f" with {command}; {_ADVICE_FOR_TASKS}"
             )
     elif 2 * count >= limit and not letters.warned_half:
         letters.warned_half = True
