@@ -32,8 +32,8 @@ _TCP_INFO: Final = struct.Struct("3xB40xI4xII")
 
 
 class _Silence(NamedTuple):
-    silent_ms: int  # Since the peer's last packet.
-    sent_ms: int  # Since data was last sent to it, also as a retransmission.
+    silent_ms: int  # The time since the peer's last packet.
+    sent_ms: int  # The time since data was last sent or retransmitted to the peer.
     # Unanswered probes. They go to a peer with a zero window, or with no route to it.
     probes: int
 
@@ -71,7 +71,8 @@ class DeadClientWatch:
         self._watched: dict[int, _Watched] = {}  # By descriptor; some are closed.
 
     def add(self, sock: socket.socket, keepalive_s: int) -> None:
-        """Disconnect it when out of reach for twice ``keepalive_s``; never with 0."""
+        """Disconnect the client once it has been out of reach for twice
+        ``keepalive_s``. With 0 it is never disconnected."""
         keep_alive(sock, keepalive_s)
         if keepalive_s and IS_LINUX:
             if not self._watched:

@@ -1,4 +1,4 @@
-"""The work for one key does not grow with the other keys' rules or pending jobs."""
+"""Changing or listing one key neither writes nor counts what other keys have."""
 
 from __future__ import annotations
 

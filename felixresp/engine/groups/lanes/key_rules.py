@@ -80,8 +80,8 @@ class KeyRules:
         self._keys: dict[str, bytes] = {}  # By the word of their rule.
         self._size_bytes = 0
         self.has_been_large = False  # The rules have exceeded SMALL_RULES_BYTES.
-        # The setting keeps ended pauses until the next change. It is None from a change
-        # of one rule until it is needed again.
+        # The stored setting keeps ended pauses until the next change. A change of one
+        # rule sets this field to None, and stored_text() builds the text again.
         self._stored_text: str | None = ""
 
     def of(self, name: bytes) -> KeyRule:
