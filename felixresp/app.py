@@ -30,7 +30,7 @@ from felixresp.log import (
 from felixresp.server.config_files.acl_file import UsersFileError
 from felixresp.server.failover.cut_off import CutOffWatch
 from felixresp.server.failover.relay import Relay
-from felixresp.server.full_gc import collect_daily
+from felixresp.server.housekeeping.full_gc import collect_daily
 from felixresp.server.net.addresses import (
     bind_addresses,
     bind_shard_port,

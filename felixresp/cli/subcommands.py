@@ -37,7 +37,9 @@ SUBCOMMANDS = {
     "keys": Subcommand("reports.keys", "list a queue's keys, largest backlog first"),
     "pause": Subcommand("jobs.pausing:PAUSE", "stop delivering a queue's jobs"),
     "resume": Subcommand("jobs.pausing:RESUME", "deliver a paused queue's jobs again"),
-    "dead": Subcommand("admin.dead", "list, show, redrive or discard dead letters"),
+    "dead": Subcommand(
+        "admin.dead.command", "list, show, redrive or discard dead letters"
+    ),
     "find": Subcommand("reports.find", "find a job by ID, name or text, in any queue"),
     "workers": Subcommand("reports.workers", "list workers and what each is running"),
     "cron": Subcommand("reports.cron", "list cron schedules, or run one now"),

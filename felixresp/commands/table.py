@@ -18,13 +18,13 @@ from felixresp.commands.groups import (
     pending,
     xgroup,
     xgroup_reports,
-    xjob,
-    xjob_finish,
     xpoll,
 )
 from felixresp.commands.groups.dlq import xdlq
 from felixresp.commands.groups.keys import listing as key_listing
 from felixresp.commands.groups.keys import rules as key_rules
+from felixresp.commands.groups.xjob import command as xjob
+from felixresp.commands.groups.xjob import finish as xjob_finish
 from felixresp.commands.keys import (
     bitfields,
     bits,
@@ -44,8 +44,9 @@ from felixresp.commands.operations import (
     settings,
     slowlog,
 )
-from felixresp.commands.reports import xcron, xfind, xoverview, xtasks, xworkers
+from felixresp.commands.reports import xcron, xfind, xtasks, xworkers
 from felixresp.commands.reports.xdoctor import command as xdoctor
+from felixresp.commands.reports.xoverview import command as xoverview
 from felixresp.commands.scripts import functions, scripts
 from felixresp.commands.streams import (
     configuration,

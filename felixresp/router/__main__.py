@@ -9,7 +9,7 @@ import sys
 
 from felixresp.log import reopen_log
 from felixresp.router.router import Router
-from felixresp.server.full_gc import collect_daily
+from felixresp.server.housekeeping.full_gc import collect_daily
 from felixresp.server.net.event_loop import Loop
 from felixresp.server.tls.certificates import Certificates
 from felixresp.shards.child import POPS_HELD, Child

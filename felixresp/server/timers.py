@@ -15,7 +15,7 @@ from felixresp.engine.groups.stats.rate_sampler import RateSampler
 from felixresp.engine.rates import next_minute
 from felixresp.log import log_exception, log_line
 from felixresp.server.effects import end_pause
-from felixresp.server.heap_trimmer import HeapTrimmer
+from felixresp.server.housekeeping.heap_trimmer import HeapTrimmer
 from felixresp.server.result_sweeper import ResultSweeper
 from felixresp.server.scheduler import Scheduler
 from felixresp.server.turn import Turn

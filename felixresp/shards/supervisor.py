@@ -24,7 +24,7 @@ from felixresp.log import LogHandler, log_line, reopen_log
 from felixresp.server.config_files.settings_file import BadFile
 from felixresp.server.config_files.settings_rewrite import take_saved
 from felixresp.server.failover.peer_checks import PeerChecks
-from felixresp.server.full_gc import collect_daily
+from felixresp.server.housekeeping.full_gc import collect_daily
 from felixresp.server.net.addresses import bind_addresses, unlink_unix_socket
 from felixresp.server.net.client_ports import ClientPorts
 from felixresp.server.net.event_loop import backlog

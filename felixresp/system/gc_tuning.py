@@ -2,8 +2,8 @@
 
 A collection stalls all clients: a full one takes 0.1 s when a group has 200,000 claims.
 Nearly all objects survive, so survivors are frozen and later collections skip them.
-Only a small process ever collects frozen objects (server/full_gc.py), so whatever ends
-a long-lived object must break its reference cycles.
+Only a small process ever collects frozen objects (server/housekeeping/full_gc.py),
+so whatever ends a long-lived object must break its reference cycles.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from weakref import ref
 import pytest
 
 from felixresp.config import Settings
-from felixresp.server import full_gc
+from felixresp.server.housekeeping import full_gc
 from tests.server.running import RunningServer
 from tests.support.memory_store import MemoryStore
 from tests.support.postgresql import store_flags
@@ -20,7 +20,7 @@ from tests.system.test_gc_tuning import Ring
 # Each process loses 5,000 frozen cycles, and has short days.
 SITE = """
 import gc
-from felixresp.server import full_gc
+from felixresp.server.housekeeping import full_gc
 full_gc._DAY_S = 1
 rings = [[] for _ in range(5000)]
 for ring in rings:

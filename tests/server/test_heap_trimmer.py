@@ -10,8 +10,8 @@ import pytest
 
 from felixresp.config import MiB
 from felixresp.engine.due import NEVER
-from felixresp.server import heap_trimmer
-from felixresp.server.heap_trimmer import HeapTrimmer
+from felixresp.server.housekeeping import heap_trimmer
+from felixresp.server.housekeeping.heap_trimmer import HeapTrimmer
 from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from felixresp.cli.admin.confirmation import confirmed
-from felixresp.cli.admin.dead_filters import server_time
-from felixresp.cli.admin.dead_tables import reason_lines
+from felixresp.cli.admin.dead.filters import server_time
+from felixresp.cli.admin.dead.tables import reason_lines
 from felixresp.cli.admin.queue_argument import queue_name
 from felixresp.cli.failures import end_by_signal, warn
 from felixresp.cli.jobs.listing import job_table

@@ -6,7 +6,7 @@ from argparse import ArgumentTypeError, Namespace
 from contextlib import suppress
 
 from felixresp.cli.admin.confirmation import confirmed
-from felixresp.cli.admin.dead_filters import duration_ms, server_time
+from felixresp.cli.admin.dead.filters import duration_ms, server_time
 from felixresp.cli.admin.queue_argument import named_queue, queue_name, require_group
 from felixresp.cli.failures import note
 from felixresp.cli.jobs.filters import refuse_empty_key

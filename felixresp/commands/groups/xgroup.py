@@ -23,7 +23,7 @@ from felixresp.commands.groups.xgroup_config import (
     measured,
     shown_settings,
 )
-from felixresp.commands.groups.xjob_history import history_of, may_read_history
+from felixresp.commands.groups.xjob.history import history_of, may_read_history
 from felixresp.commands.help import help_row
 from felixresp.commands.lookup import existing_group, managed_group, managed_stream
 from felixresp.commands.row import Row, container, one_key

@@ -25,15 +25,15 @@ from typing import NamedTuple, TypeVar
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import INVALID_CURSOR, SYNTAX, CommandError
-from felixresp.commands.groups.xjob import job_row
-from felixresp.commands.groups.xjob_history import (
+from felixresp.commands.groups.xjob.command import job_row
+from felixresp.commands.groups.xjob.history import (
     SUCCEEDED,
     ScanHistory,
     history_of,
     may_read_history,
     record_row,
 )
-from felixresp.commands.groups.xjob_scan import Filter, Job
+from felixresp.commands.groups.xjob.scan import Filter, Job
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.reports.streams import (
     UNIT_BYTES,

@@ -13,15 +13,15 @@ from math import inf
 
 from felixresp.commands.args import Args
 from felixresp.commands.error_texts import SYNTAX, CommandError
-from felixresp.commands.reports.xoverview import (
+from felixresp.commands.reports.xoverview.command import (
     COUNT_MAX,
     FIGURES,
     ROWS_OF,
     Options,
     queue_counts,
 )
-from felixresp.commands.reports.xoverview_lists import ListRow, list_order
-from felixresp.commands.reports.xoverview_queues import Queues, Ranking, from_line
+from felixresp.commands.reports.xoverview.lists import ListRow, list_order
+from felixresp.commands.reports.xoverview.queues import Queues, Ranking, from_line
 from felixresp.diagnosis.merging import rules_of
 from felixresp.diagnosis.overview import Overview
 from felixresp.engine.groups.stats.overview import STATES, State

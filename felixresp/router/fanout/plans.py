@@ -6,7 +6,7 @@ A command that is not named here goes to the shard of its keys or of its databas
 from __future__ import annotations
 
 from felixresp.commands.command import Command
-from felixresp.commands.reports.xoverview_databases import DATABASES
+from felixresp.commands.reports.xoverview.databases import DATABASES
 from felixresp.commands.sharding.spread import covers_all_shards
 from felixresp.router.fanout import all_streams, keys, replies, reports
 from felixresp.router.fanout.asking import (

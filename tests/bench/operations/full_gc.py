@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 
-from felixresp.server.full_gc import OBJECTS_MAX
+from felixresp.server.housekeeping.full_gc import OBJECTS_MAX
 from tests.engine.memory.shapes import SHAPES
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import until

@@ -6,7 +6,7 @@ import pytest
 
 from felixresp.commands.context import Block
 from felixresp.protocol.reply import OK, Error
-from felixresp.server.memory_watch import watch_memory
+from felixresp.server.housekeeping.memory_watch import watch_memory
 
 KiB = 1024
 BLOCKING = (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from felixresp.commands.groups import xjob_scan
+from felixresp.commands.groups.xjob import scan as xjob_scan
 from tests.commands.driver import Driver
 from tests.simulation.scheduling.node import Node
 from tests.support import fork_server

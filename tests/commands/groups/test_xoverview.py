@@ -11,8 +11,9 @@ import pytest
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.groups import top_k
-from felixresp.commands.reports import xoverview, xoverview_queues
-from felixresp.commands.reports.xoverview_totals import Hours
+from felixresp.commands.reports.xoverview import command as xoverview
+from felixresp.commands.reports.xoverview import queues as xoverview_queues
+from felixresp.commands.reports.xoverview.totals import Hours
 from felixresp.engine.groups.stats import overview as overview_module
 from felixresp.engine.groups.stats.overview import GroupStatus
 from felixresp.engine.rates import MINUTE_MS

@@ -10,7 +10,7 @@ from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.keys.databases import BLOCK_BYTES
 from felixresp.engine.keys.footprint import usage_bytes
 from felixresp.protocol.reply import OK, Error
-from felixresp.server.memory_watch import watch_memory
+from felixresp.server.housekeeping.memory_watch import watch_memory
 from tests.commands.driver import Driver
 
 OOM = "OOM command not allowed when used memory > 'maxmemory'."

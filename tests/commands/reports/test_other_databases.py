@@ -2,7 +2,7 @@
 
 import pytest
 
-from felixresp.commands.reports.xoverview_databases import ROWS_MAX
+from felixresp.commands.reports.xoverview.databases import ROWS_MAX
 from felixresp.engine.keys.list_index import LISTS_MAX, ListIndex
 from tests.support.replies import as_dict
 

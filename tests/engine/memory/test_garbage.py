@@ -13,8 +13,9 @@ from zlib import crc32
 import pytest
 
 from felixresp.commands.groups import xgroup_reports
-from felixresp.commands.reports import xoverview, xtasks, xworkers
+from felixresp.commands.reports import xtasks, xworkers
 from felixresp.commands.reports.xdoctor import command as xdoctor
+from felixresp.commands.reports.xoverview import command as xoverview
 from felixresp.engine.groups.stats.rate_sampler import RateSampler
 from felixresp.engine.groups.stored.eviction import evict_idle_groups
 from felixresp.engine.ids import format_id

@@ -43,8 +43,8 @@ def test_the_commands_see_the_queues_of_all_shards(node, client, tool):
     assert tool("ping", node.url, "--timeout", WAIT_S) == (0, "ready\n")
     for key in KEYS:
         assert "dead" in tool("admin.explain", key, "g", "1-1")[1]
-        assert "1-1" in tool("admin.dead", "list", key, "g")[1]
-        assert tool("admin.dead", "redrive", key, "g", "1-1", "--yes")[0] == 0
+        assert "1-1" in tool("admin.dead.command", "list", key, "g")[1]
+        assert tool("admin.dead.command", "redrive", key, "g", "1-1", "--yes")[0] == 0
         assert client.call("XDLQ", "LEN", key, "g") == 0
 
 

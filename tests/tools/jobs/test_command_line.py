@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from felixresp.cli import web
-from felixresp.cli.admin import dead
+from felixresp.cli.admin.dead import command as dead
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.job_format import CELERY_FOLLOW_MAX_MS
 from felixresp.tasks import App, JobCancelled

@@ -4,7 +4,9 @@ import random
 
 import pytest
 
-from felixresp.commands.groups import xjob, xjob_batch, xjob_scan
+from felixresp.commands.groups.xjob import batch as xjob_batch
+from felixresp.commands.groups.xjob import command as xjob
+from felixresp.commands.groups.xjob import scan as xjob_scan
 from tests.commands.driver import Driver
 from tests.support.replies import as_dict
 

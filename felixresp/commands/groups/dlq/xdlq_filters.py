@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from felixresp.commands.args import Args
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.groups.reason_patterns import REASONS_PER_STEP
-from felixresp.commands.groups.xjob_scan import is_of_task, may_have_key
+from felixresp.commands.groups.xjob.scan import is_of_task, may_have_key
 from felixresp.engine.groups.dlq.dead_letters import (
     TOO_LATE_MS,
     DeadLetter,

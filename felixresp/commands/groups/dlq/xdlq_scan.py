@@ -18,7 +18,7 @@ from typing import Any
 
 from felixresp.commands.context import Context
 from felixresp.commands.groups.dlq.xdlq_filters import Filters
-from felixresp.commands.groups.xjob_scan import key_field_of
+from felixresp.commands.groups.xjob.scan import key_field_of
 from felixresp.engine.groups.dlq.dead_letters import (
     TOO_LATE_MS,
     DeadLetter,

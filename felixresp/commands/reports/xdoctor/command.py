@@ -10,7 +10,7 @@ from felixresp.commands.error_texts import WRONG_TYPE, CommandError
 from felixresp.commands.groups.xgroup import xexplain
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.reports.xdoctor.report import report
-from felixresp.commands.reports.xoverview import overview_steps
+from felixresp.commands.reports.xoverview.command import overview_steps
 from felixresp.commands.row import Row
 from felixresp.engine.errors import WrongType
 from felixresp.protocol.encoder import encode

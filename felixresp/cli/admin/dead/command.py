@@ -5,7 +5,9 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from collections.abc import Mapping, Sequence
 
-from felixresp.cli.admin import dead_change, dead_list, entry
+from felixresp.cli.admin import entry
+from felixresp.cli.admin.dead import change as dead_change
+from felixresp.cli.admin.dead import listing as dead_list
 from felixresp.cli.admin.invocation import run_nested
 from felixresp.cli.failures import Parser
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from felixresp.cli.admin.confirmation import add_yes
-from felixresp.cli.admin.dead_filters import (
+from felixresp.cli.admin.dead.filters import (
     add_filters,
     read_filter,
     refuse_empty_filters,

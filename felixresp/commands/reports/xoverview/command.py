@@ -20,17 +20,17 @@ from felixresp.commands.groups.held_by import held_by
 from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.groups.top_k import TopK
 from felixresp.commands.incremental import Steps, run_incrementally
-from felixresp.commands.reports.xoverview_databases import DATABASES, other_databases
-from felixresp.commands.reports.xoverview_full import checkpoint_errors, shortages
-from felixresp.commands.reports.xoverview_groups import age_ms, group_row
-from felixresp.commands.reports.xoverview_lists import (
+from felixresp.commands.reports.xoverview.databases import DATABASES, other_databases
+from felixresp.commands.reports.xoverview.full import checkpoint_errors, shortages
+from felixresp.commands.reports.xoverview.groups import age_ms, group_row
+from felixresp.commands.reports.xoverview.lists import (
     ListRow,
     is_no_queue,
     keys_in_use,
     list_order,
     list_row,
 )
-from felixresp.commands.reports.xoverview_queues import (
+from felixresp.commands.reports.xoverview.queues import (
     ATTENTION,
     DEAD,
     ORDERS,
@@ -41,7 +41,7 @@ from felixresp.commands.reports.xoverview_queues import (
     Ranking,
     as_line,
 )
-from felixresp.commands.reports.xoverview_totals import Hours, StreamRow, Sums
+from felixresp.commands.reports.xoverview.totals import Hours, StreamRow, Sums
 from felixresp.commands.row import Row
 from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.due import NEVER

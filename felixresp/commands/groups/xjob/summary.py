@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from felixresp.commands.context import Context
 from felixresp.commands.groups.reason_patterns import Failure, Patterns
-from felixresp.commands.groups.xjob_scan import PATTERN_COST, Job, task_of
+from felixresp.commands.groups.xjob.scan import PATTERN_COST, Job, task_of
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.intervention import job_reason
 from felixresp.protocol.reply import Map, Reply

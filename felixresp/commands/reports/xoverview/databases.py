@@ -14,8 +14,8 @@ from felixresp.commands.glob import Match, matcher
 from felixresp.commands.groups.allowed import allowed
 from felixresp.commands.incremental import Steps
 from felixresp.commands.reports.streams import may_see, report
-from felixresp.commands.reports.xoverview_lists import is_ignored
-from felixresp.commands.reports.xoverview_totals import StreamRow
+from felixresp.commands.reports.xoverview.lists import is_ignored
+from felixresp.commands.reports.xoverview.totals import StreamRow
 from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.groups.stats.job_history import is_history
 from felixresp.engine.groups.stats.overview import GroupStatus

@@ -19,15 +19,15 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.groups.action_log import log_action
 from felixresp.commands.groups.paging import read_count
-from felixresp.commands.groups.xjob_batch import Batch
-from felixresp.commands.groups.xjob_history import (
+from felixresp.commands.groups.xjob.batch import Batch
+from felixresp.commands.groups.xjob.history import (
     SUCCEEDED,
     ScanHistory,
     history_of,
     may_read_history,
     record_row,
 )
-from felixresp.commands.groups.xjob_scan import (
+from felixresp.commands.groups.xjob.scan import (
     ALL,
     Filter,
     Job,
@@ -36,7 +36,7 @@ from felixresp.commands.groups.xjob_scan import (
     ScanByTicket,
     ScanCancelling,
 )
-from felixresp.commands.groups.xjob_summary import Summary
+from felixresp.commands.groups.xjob.summary import Summary
 from felixresp.commands.help import help_row
 from felixresp.commands.incremental import step_by_step
 from felixresp.commands.row import Row, container, one_key

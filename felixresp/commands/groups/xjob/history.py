@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import CommandError
-from felixresp.commands.groups.xjob_scan import Job, Scan
+from felixresp.commands.groups.xjob.scan import Job, Scan
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import value_of
 from felixresp.engine.groups.stats.job_history import cut_value

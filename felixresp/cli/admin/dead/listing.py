@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 
-from felixresp.cli.admin.dead_filters import add_filters, read_filter, server_time
-from felixresp.cli.admin.dead_tables import letter_lines, reason_lines
+from felixresp.cli.admin.dead.filters import add_filters, read_filter, server_time
+from felixresp.cli.admin.dead.tables import letter_lines, reason_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import named_queue, require_group
 from felixresp.cli.failures import warn

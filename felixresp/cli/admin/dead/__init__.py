@@ -1,0 +1,1 @@
+"""``felixresp dead``: list, show, redrive and discard dead letters."""

@@ -1,0 +1,1 @@
+"""XJOB: list a queue's jobs, and change them. Start at command.py."""

@@ -1,0 +1,1 @@
+"""XOVERVIEW: the state of every queue. Start at command.py."""
