@@ -1,5 +1,8 @@
-"""A shard's end of the bus: it passes on what is published here, once that is durable,
-publishes what arrives, and tells who has a change of users."""
+"""A shard's end of the bus between the shards.
+
+It passes on what is published here, once that is durable, and publishes what arrives.
+It also confirms a change of users once all shards have that change.
+"""
 
 from __future__ import annotations
 
@@ -31,17 +34,27 @@ if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
     from felixresp.server.server import Server
 
-_START_S: Final = 0.5  # It prolongs a failover if no other shard answers.
-_RESTART_S: Final = 10.0  # A directory has stored neither users nor settings.
-_CONFIRM_S: Final = 4.0  # As long as the router holds a request.
-_EVENTS_S: Final = 1.0  # A subscriber waits no longer for a shard that is silent.
-_DRAIN_S: Final = 0.2
+# How long a starting shard waits for another's answer. If none answers, a failover
+# takes this much longer.
+_START_S: Final = 0.5
+# The same wait with a data directory, which stores neither users nor settings: the
+# shard can get them only from the others.
+_RESTART_S: Final = 10.0
+# The wait for all shards to confirm a change of users: as long as the router holds a
+# request.
+_CONFIRM_S: Final = 4.0
+# The longest that a subscription's reply waits for a silent shard.
+_EVENTS_S: Final = 1.0
+_DRAIN_S: Final = 0.2  # How long a stopping shard waits to send its last messages.
 _RECHECK_S: Final = 0.05
 
 
 class _Held:
-    """Messages wait for their commit as replies do: an Output holds one byte for each,
-    and writes it to this transport when it is durable."""
+    """A stand-in transport that makes messages wait for their commit, as replies do.
+
+    An Output holds one byte for each message, and writes that byte here once the commit
+    is durable. Each byte releases one message.
+    """
 
     def __init__(self, release: Callable[[Published], None]) -> None:
         self.messages: deque[Published] = deque()
@@ -72,20 +85,26 @@ class Bus:
         self._held = _Held(self._release)
         dataset = server.dataset
         self._loses_settings = not isinstance(dataset.store, SharedStore)
+
         self._output = Output(
             Transport(self._held),
             dataset.committer,
             dataset.read_slice,
             lambda: None,
         )
+
         server.pushes.to_other_shards = self._send
         shard.is_down = lambda id_: id_ in self._links and self._links[id_].is_down
 
     async def start(self) -> None:
-        """Connect, and catch up on users and settings before any client is served. A
-        shard answers only after it has done the same, so one answer is enough."""
+        """Connect to the other shards, and get their users and settings.
+
+        This runs before any client is served. One answer is enough, as a shard answers
+        only after it has caught up in the same way.
+        """
         self._shard.on_map.append(self._follow_map)
         self._follow_map()
+
         links, loses_settings = self._links.values(), self._loses_settings
         await self._until(
             lambda: (
@@ -101,19 +120,22 @@ class Bus:
     async def stop(self) -> None:
         links = self._links.values()
         await self._until(lambda: all(link.is_drained for link in links), _DRAIN_S)
+
         self._shard.on_map.remove(self._follow_map)
         for link in links:
             link.close()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await asyncio.sleep(0)  # Their sockets are closed.
+        await asyncio.sleep(0)  # Let the loop close the sockets of the cancelled tasks.
 
     def _follow_map(self) -> None:
+        """Keep a link to the current primary of each other shard in the map."""
         server, own = self._server, self._shard
         for shard in own.map.shards:
             if shard.id == own.id:
                 continue
+
             if shard.id not in self._links:
                 self._links[shard.id] = PeerLink(
                     shard.id,
@@ -122,11 +144,13 @@ class Bus:
                     server.certificates,
                     self._on_answer,
                 )
+
             address = None
             for first in shard.processes[:1]:
                 host = own.map.host_of(shard, own_address(server.settings.bind))
                 address = host, first.port
             self._links[shard.id].follow(address, is_local=own.map.is_local(shard))
+
         server.channels.has_other_shards = bool(self._links)
         self._note_event_interest()
 
@@ -158,6 +182,7 @@ class Bus:
             for link in self._links.values():
                 link.log_overflow()
             return
+
         self._held.messages.append(message)
         self._held.bytes += size_bytes(message)
         self._output.put(b".")
@@ -167,19 +192,23 @@ class Bus:
         target = None
         if is_by_slot(message):
             target = self._shard.map.slot_ids[int(message[2])]
+
         for id_, link in self._links.items():
             if target in (None, id_):
                 link.send(message)
 
     def drop_held(self) -> None:
-        """The changes that the held messages wait for are lost."""
+        """Drop the held messages, as the store has lost the changes they wait for."""
         self._output.drop()
         self._held.messages.clear()
         self._held.bytes = 0
 
     def ask_for_events(self, connection: Connection) -> None:
-        """Hold a subscription's reply until the other shards send their events. One
-        that does not answer sends them anyway when it starts."""
+        """Hold a subscription's reply until the other shards send keyspace events.
+
+        A shard that does not answer is not waited for: it sends them by default when it
+        starts.
+        """
         links, go_on = self._links.values(), connection.output.put_later()
 
         def all_send() -> bool:
@@ -199,7 +228,7 @@ class Bus:
         self._keep(asyncio.create_task(wait()))
 
     def confirm_users(self, connection: Connection, reply: Reply) -> None:
-        """Send ``reply`` once all shards have this one's users."""
+        """Send ``reply`` once all shards have this shard's users, or else an error."""
         send, resp = connection.output.put_later(), connection.resp
         self._keep(asyncio.create_task(self._confirm(send, reply, resp)))
 
@@ -214,6 +243,7 @@ class Bus:
 
         for link in self._links.values():
             link.wake()
+
         await self._until(lambda: not behind(), _CONFIRM_S)
         if behind():
             reply = Error(_users_not_confirmed(name_shards(behind())))
@@ -231,10 +261,12 @@ class Bus:
     async def _receive(
         self, reader: asyncio.StreamReader, connection: Connection
     ) -> None:
+        """Apply and answer another shard's frames, until its connection ends."""
         server, transport = self._server, connection.transport
         server.forget(connection)
         transport.write(GREETING)
         settings = dump_settings(self._shard) if self._loses_settings else b""
+
         try:
             with suppress(OSError):
                 while True:
@@ -244,6 +276,7 @@ class Bus:
                     if link is not None and link.wants_events != frame.wants_events:
                         link.wants_events = frame.wants_events
                         self._note_event_interest()
+
                     words = iter(frame.messages)
                     for channel, text in zip(words, words, strict=False):
                         server.channels.receive(channel, text)
@@ -251,6 +284,7 @@ class Bus:
                     for channel, text in zip(words, words, strict=False):
                         server.channels.publish_shard(channel, text)
                     server.pushes.deliver()
+
                     await self._until_serving(reader)
                     answer = self._users.frame_for(frame.users_version, [])
                     transport.write(bytes(answer._replace(settings=settings)))
@@ -259,7 +293,11 @@ class Bus:
             transport.abort()
 
     async def _until_serving(self, reader: asyncio.StreamReader) -> None:
-        """A primary without its lease serves nobody, so it is to count as down."""
+        """Wait while this primary's lease is in doubt.
+
+        It serves nobody meanwhile, so the other shards must get no answer, and count it
+        as down.
+        """
         lease = self._server.primary_lease
         while lease is not None and lease.recheck_ms and not reader.at_eof():
             await asyncio.sleep(_RECHECK_S)

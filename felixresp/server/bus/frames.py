@@ -1,4 +1,4 @@
-"""What shards send each other: frames, each answered by one.
+"""The frames that shards send each other. Each frame is answered by one frame.
 
 A frame is its length and then its fields as packed words. The messages of shard
 channels are packed into one last word, which 0.3.0 ignores.
@@ -23,8 +23,9 @@ class Frame(NamedTuple):
     wants_events: bool
     users_version: int
     users: bytes  # As in an ACL file; empty unless the receiver's are older.
-    messages: list[bytes]  # A channel and a text for each.
-    settings: bytes = b""  # See settings_sync.py.
+    messages: list[bytes]  # Two items for each message: its channel and its text.
+    # JSON of what CONFIG SET gave all shards, for one that has restarted.
+    settings: bytes = b""
     shard_messages: Sequence[bytes] = ()
 
     def __bytes__(self) -> bytes:
@@ -35,7 +36,10 @@ class Frame(NamedTuple):
 
 
 async def read_frame(stream: Reader) -> Frame:
-    """Read a frame, after which the other side waits. Raises OSError."""
+    """Read one frame. Raises OSError.
+
+    No more can follow it yet, as the other side waits for this side's frame.
+    """
     data, size = bytearray(), 0
     while len(data) < _LENGTH_BYTES + size:
         more = await stream.read(_READ_BYTES)
@@ -44,6 +48,7 @@ async def read_frame(stream: Reader) -> Frame:
             size = int.from_bytes(data[:_LENGTH_BYTES])
         if not more or size > _FRAME_BYTES_MAX:
             raise ConnectionResetError
+
     try:
         numbers, users, settings, *messages = unpack_words(bytes(data[_LENGTH_BYTES:]))
         sender, wants_events, version = map(int, numbers.split())

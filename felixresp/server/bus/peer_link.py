@@ -22,12 +22,15 @@ from felixresp.server.tls.local_links import connect_local
 
 BUFFER_BYTES_MAX: Final = 32 * MiB
 _MESSAGE_BYTES: Final = 150  # Overhead of a waiting message.
-_FRAME_BYTES: Final = 128 * 1024  # The receiver serves no client during one frame.
+# The size of a frame's messages. It is small because the receiver serves no client
+# while it handles a frame.
+_FRAME_BYTES: Final = 128 * 1024
 _HEARTBEAT_S: Final = 1.0
 _RETRY_S: Final = 0.05
 _CONNECT_S: Final = 3.0
 _ANSWER_S: Final = 10.0
-_DOWN_S: Final = 5.0  # Longer than a failover.
+# A shard counts as down after this silence, which is longer than a failover.
+_DOWN_S: Final = 5.0
 _LOG_EVERY_S: Final = 60.0
 
 Published = tuple[bytes, ...]  # A channel, a text, and for a shard channel a slot.
@@ -42,7 +45,10 @@ def size_bytes(message: Published) -> int:
 
 
 class PeerLink:
-    """``on_answer`` is called with each answer, and with None after each failure."""
+    """Sends frames to one other shard, and reconnects whenever that fails.
+
+    ``on_answer`` is called with each answer, and with None after each failure.
+    """
 
     def __init__(
         self,
@@ -52,11 +58,15 @@ class PeerLink:
         certificates: Certificates | None,
         on_answer: Callable[[Frame | None], None],
     ) -> None:
-        self.users_version: int | None = None  # The other shard's, while connected.
+        # The version of the other shard's users; None while not connected.
+        self.users_version: int | None = None
         self.has_failed = False
         self.is_absent = False  # Nothing listened at the last try.
-        self.wants_events = True  # Until the other shard says otherwise.
-        self.sends_events = False  # It knows that this shard wants them.
+        # The other shard wants keyspace events; assumed until it says otherwise.
+        self.wants_events = True
+        # The other shard knows that this one wants keyspace events.
+        self.sends_events = False
+
         self._id = shard_id
         self._users = users
         self._preamble = preamble
@@ -65,12 +75,15 @@ class PeerLink:
         self._loop = asyncio.get_running_loop()
         self._address: tuple[str, int] | None = None
         self._is_local = False
+
         self._waiting: deque[Published] = deque()
         self._waiting_bytes = 0
         self._is_sending = False
         self._wake: asyncio.Future[None] = self._loop.create_future()
+
         self._heard_s = self._loop.time()
-        self._asked_s: float | None = None  # The first try since the last answer.
+        # When the first unanswered frame or attempt to connect began.
+        self._asked_s: float | None = None
         self._is_down = False
         self._log_overflow_s = 0.0
         self._task: asyncio.Task[None] | None = None
@@ -81,7 +94,7 @@ class PeerLink:
 
     @property
     def silent_s(self) -> float:
-        """For how long an answer of the other shard has been due."""
+        """How long this shard has been waiting for the other's answer."""
         return 0.0 if self._asked_s is None else self._loop.time() - self._asked_s
 
     @property
@@ -93,8 +106,10 @@ class PeerLink:
             self._asked_s = self._loop.time()
 
     def follow(self, address: tuple[str, int] | None, *, is_local: bool) -> None:
-        """Connect to the primary's address, or wait for one. ``is_local``: it runs on
-        this node."""
+        """Connect to the primary at ``address``, or with None wait for an address.
+
+        ``is_local`` says that the primary runs on this node.
+        """
         self._is_local = is_local
         if self._task is None or address != self._address:
             self.close()
@@ -135,10 +150,12 @@ class PeerLink:
                     self.is_absent = True
                 else:
                     await self._connect(*self._address)
-            except (OSError, Refused) as error:  # That includes TimeoutError.
+            except (OSError, Refused) as error:  # OSError includes TimeoutError.
                 self.is_absent = isinstance(error, ConnectionRefusedError)
+
             self.users_version, self.has_failed = None, True
             self._on_answer(None)
+
             if not self._is_down and self._loop.time() > self._heard_s + _DOWN_S:
                 self._is_down, self._waiting_bytes = True, 0
                 self._waiting.clear()
@@ -158,8 +175,10 @@ class PeerLink:
                 certificates = None
             else:
                 connection = await asyncio.open_connection(host, port)
+
             self.is_absent = False
             reader, writer = await open_link(connection, self._preamble, certificates)
+
         try:
             while True:
                 await self._exchange(reader, writer.write)
@@ -168,7 +187,8 @@ class PeerLink:
 
     async def _exchange(self, reader: Reader, write: Callable[[bytes], None]) -> None:
         """Wait for a reason to send, send a frame, and take the answer."""
-        # Reading begins now, so that no message is written to a closed connection.
+        # Start reading before sending: the read fails if the connection has closed, and
+        # then no message is lost by writing to it.
         answer = self._loop.create_task(read_frame(reader))
         try:
             if self.users_version is not None and not self._waiting:
@@ -178,20 +198,25 @@ class PeerLink:
                     return_when=asyncio.FIRST_COMPLETED,
                 )
             self._wake = self._loop.create_future()
+
+            # Nothing was asked yet, so the connection has closed or is out of step.
             if answer.done():
                 answer.result()
                 raise ConnectionResetError
+
             messages, by_slot = self._batch()
             sent = self._users.frame_for(self.users_version, messages)
             self._expect_answer()
             self._is_sending = True
             self.sends_events &= sent.wants_events
             write(bytes(sent._replace(shard_messages=by_slot)))
+
             async with asyncio.timeout(_ANSWER_S):
                 frame = await answer
         finally:
             self._is_sending = False
             answer.cancel()
+
         if self.users_version is None and frame.users_version < self._users.version:
             self.wake()
         self.sends_events = sent.wants_events
@@ -199,11 +224,13 @@ class PeerLink:
         self.users_version, self._heard_s = frame.users_version, self._loop.time()
         self._asked_s = None
         self._on_answer(frame)
+
         if self._is_down:
             self._is_down = False
             log_line(f"shard {self._id} answers again", "info")
 
     def _batch(self) -> tuple[list[bytes], list[bytes]]:
+        """Pop one frame's messages: those of plain channels, and of shard channels."""
         words: list[bytes] = []
         by_slot: list[bytes] = []
         left_bytes = self._waiting_bytes - _FRAME_BYTES

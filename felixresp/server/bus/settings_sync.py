@@ -1,7 +1,7 @@
 """Give a restarted shard the settings that CONFIG SET gave all shards.
 
-A directory does not store them, so the shard takes them from the others: the first
-answer on each link has them.
+A data directory does not store these settings, so the shard takes them from the other
+shards, which send them in their first answer on each link.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def dump_settings(shard: OwnShard) -> bytes:
 
 
 def take_settings(server: Server, shard: OwnShard, dumped: bytes) -> None:
-    """Set those that this process has not been given yet."""
+    """Apply the other shards' settings that this process has not been given yet."""
     for name, text in json.loads(dumped).items():
         if name not in shard.common_settings:
             shard.common_settings[name] = text
@@ -38,6 +38,7 @@ def _set(server: Server, name: str, text: str) -> None:
         settings.set(name, text)
         settings.changed.add(name)
         return
+
     client = Client(0, server.users.default, server.clock.now_ms())
     ctx = Context(dataset.keyspace, settings, server, client, server.space)
     now_ms = server.read_clock(ctx)

@@ -17,7 +17,9 @@ from felixresp.server.bus.frames import Frame
 if TYPE_CHECKING:
     from felixresp.server.server import Server
 
-_RETRY_MS: Final = 5000  # A store that does not answer stalls the server each time.
+# The wait after users could not be adopted. Each try stalls the server if the store
+# does not answer.
+_RETRY_MS: Final = 5000
 
 
 class UserSync:
@@ -43,6 +45,7 @@ class UserSync:
             return
         if server.clock.now_ms() < self._retry_ms:
             return
+
         users.version = frame.users_version
         try:
             removed = users.load(frame.users, b"")
@@ -53,6 +56,7 @@ class UserSync:
             reason = text.decode(errors="replace")
             log_line(f"a change of users is not in effect here: {reason}", "error")
             return
+
         for client in server.connections():
             if client.user in removed or users.has_forbidden_subscription(client):
                 client.dismiss()
