@@ -40,6 +40,7 @@ class UsersFile:
             data = decoded(self._path.read_bytes())
         except DecodeError as error:
             raise self._error(1, str(error)) from None
+
         data = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
         for number, line in enumerate(data.split(b"\n"), 1):
             reason = problem(line)
@@ -92,6 +93,7 @@ def open_users(settings: Settings) -> tuple[Users, UsersFile]:
             text = os.fsdecode(error.log_text)
             msg = f"cannot use the ACL file {settings.aclfile}: {text}"
             raise UsersFileError(msg) from None
+
     _warn_of_unused_password(settings, users)
     return users, file
 

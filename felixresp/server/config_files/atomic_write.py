@@ -21,7 +21,7 @@ from felixresp.storage.local.disk import Disk
 from felixresp.system import files
 from felixresp.system.support import IS_POSIX
 
-# The kernel derives these from the content.
+# The kernel derives these extended attributes from the file's content.
 _NOT_COPIED = "security.ima", "security.evm"
 
 
@@ -34,7 +34,8 @@ def replace_file(path: Path, data: bytes, mode: int) -> None:
 
 @contextmanager
 def _locked(path: Path) -> Iterator[None]:
-    """A node's shards save the same file at once, through the same temporary file."""
+    """Lock the file's folder, as a node's shards save the same file at the same time,
+    through the same temporary file."""
     with ExitStack() as stack:
         with suppress(OSError):  # The folder may be unreadable, or have no locks.
             folder = Path(os.path.realpath(path)).parent
@@ -52,23 +53,28 @@ def replacing(
     path = Path(os.path.realpath(path))
     old = _regular_file(path)
     new = path.with_name(path.name + suffix)
-    new.unlink(missing_ok=True)  # Left by a process that was killed.
+    new.unlink(missing_ok=True)  # A process that was killed may have left it.
     first_mode = mode if old is None else 0o600
     file = open(new, "xb", opener=lambda name, flags: os.open(name, flags, first_mode))  # noqa: SIM115
+
     try:
         with file:
             in_place = old is not None and _must_overwrite(
                 file.fileno(), path, old, follow_hard_links=follow_hard_links
             )
             yield file
+            # Sync before the rename. Otherwise a power loss could leave the file's name
+            # on incomplete content, with the old content gone.
             file.flush()
             files.fsync(file.fileno())
+
         if not in_place and _renamed(new, path):
             return
         target = _open_and_allocate(path, new.stat().st_size)
     except BaseException:
         new.unlink(missing_ok=True)
         raise
+
     _overwrite(target, new)
 
 
@@ -104,13 +110,15 @@ def _copy_attributes(new: int, path: Path, old: os.stat_result) -> None:
     current = os.fstat(new)
     if (current.st_uid, current.st_gid) != (old.st_uid, old.st_gid):
         os.fchown(new, old.st_uid, old.st_gid)
+
     wanted, inherited = _extended_attributes(path), _extended_attributes(new)
     for name in inherited.keys() - wanted.keys():
         os.removexattr(new, name)
-    # The ACL comes last: it may remove the permission to set the others.
+    # The file's ACL comes last: it may remove the permission to set the others.
     for name in sorted(wanted, key=lambda name: name.startswith("system.")):
         if inherited.get(name) != wanted[name]:
             os.setxattr(new, name, wanted[name])
+
     if IS_POSIX and os.fstat(new).st_mode != old.st_mode:
         os.fchmod(new, stat.S_IMODE(old.st_mode))
 
@@ -139,8 +147,11 @@ def _open_and_allocate(path: Path, size: int) -> int:
     the old content is touched."""
     file = os.open(path, os.O_WRONLY)
     old_size = os.fstat(file).st_size
+
     try:
-        Disk().sync_directory(path.parent)  # The new file must survive a crash.
+        # The temporary file must be durable before the old content is overwritten:
+        # after a crash it may be the only complete copy.
+        Disk().sync_directory(path.parent)
         if size > old_size:
             files.allocate(file, old_size, size - old_size)
     except OSError:
@@ -161,4 +172,6 @@ def _overwrite(file: int, new: Path) -> None:
     except OSError as error:
         msg = f"{error.strerror}; the complete new content is in {new}"
         raise OSError(error.errno, msg) from None
+
+    # Only after the fsync: until then ``new`` is the only complete copy.
     new.unlink()

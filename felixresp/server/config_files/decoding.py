@@ -45,6 +45,7 @@ def problem(line: bytes) -> str:
     """Why the line may not mean what its author sees; empty if it is fine."""
     if b"\0" in line:
         return f"it has null characters, as UTF-16 has; {_ADVICE}"
+
     try:
         invisible = _INVISIBLE.search(line.decode())
     except UnicodeError:

@@ -34,7 +34,8 @@ _FAMILIES = {
     "slave", "slot", "slowlog", "socket", "stop", "syslog", "tcp", "tracking", "ts",
     "vset", "zset",
 }  # fmt: skip
-# As flags, these take several values. All others take one, except for save's numbers.
+# On the command line these settings take several values. All others take one, except
+# for the numbers of ``save``.
 SEVERAL_WORDS = {
     "latency-tracking-info-percentiles", "loadmodule", "loadmodule-ex",
     "oom-score-adj-values", "rdma-bind", "rename-command", "replicaof",
