@@ -23,10 +23,12 @@ from felixresp.server.tls.certificates import Certificates
 from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.shared import SharedStore
 
-# A variable: after a restart in place, PostgreSQL may not be there to name the peers.
+# An environment variable passes the peers on through a restart in place, after which
+# PostgreSQL may not be there to name them.
 _PEERS: Final = "FELIXRESP_PEERS"
 _CHECK_S: Final = 0.5
-_GRACE_S: Final = 3.0  # For a reconnect, or beyond the lease for a failover.
+# The time allowed for reconnecting to PostgreSQL, and beyond the lease for a failover.
+_GRACE_S: Final = 3.0
 
 
 class CutOffWatch:
@@ -48,7 +50,7 @@ class CutOffWatch:
         self._had_lease_s = self._reached_s = boot_seconds()
 
     def start(self) -> None:
-        """It runs until the process ends."""
+        """Start the thread that checks, which runs until the process ends."""
         Thread(target=self._run, name="peers", daemon=True).start()
 
     def _run(self) -> None:
@@ -61,6 +63,7 @@ class CutOffWatch:
             if lease_until_s := self._store.lease_until_s:
                 self._peers = [(peer.host, peer.port) for peer in self._store.peers]
                 RESTART_ENVIRONMENT[_PEERS] = json.dumps(self._peers)
+
             if boot_seconds() <= lease_until_s:
                 self._had_lease_s = boot_seconds()
                 fault = await self._why_primary_is_unreachable()
@@ -70,20 +73,27 @@ class CutOffWatch:
                 self._reached_s = boot_seconds()
                 if boot_seconds() <= self._store.lease_until_s:
                     fault = ""  # PostgreSQL came back during the check.
+
             report_fault(fault)
             self._ports.refuse(bool(fault))
 
     async def _why_primary_is_unreachable(self) -> str:
-        """A primary that outlasts its lease is alive, so the fault is on the way."""
+        """Return why this standby cannot reach the primary; empty if there is no fault.
+
+        A fault is reported only after a lease and the grace. A dead primary would have
+        been replaced by then, so this one is alive, and the network is at fault.
+        """
         relay = self._relay
         primary = relay.primary
         if primary is None or primary == relay.reached:
             self._reached_s = boot_seconds()
             return ""
+
         if await self._checks.accepts(primary):
             relay.reached, self._reached_s = primary, boot_seconds()
         elif relay.primary != primary:  # This or another server has taken over.
             self._reached_s = boot_seconds()
+
         patience_s = self._settings.primary_lease_ms / 1000 + _GRACE_S
         if boot_seconds() < self._reached_s + patience_s:
             return ""

@@ -20,14 +20,18 @@ if TYPE_CHECKING:
 
 _RECHECK_MS: Final = 20
 _WATCH_S: Final = 0.25
-_HELD_REQUEST_MS: Final = 2000  # Beyond the lease. Most clients time out after 5 s.
+# How long a request may wait beyond the length of a lease, before its client is
+# disconnected. Most clients time out after 5 s.
+_HELD_REQUEST_MS: Final = 2000
 
 
 class PrimaryLease:
     def __init__(self, server: Server, store: SharedStore) -> None:
         self._server = server
         self._store = store
-        self.recheck_ms = 0  # While in doubt: the next check. No timer fires earlier.
+        # When to check the lease again, or 0 if it is not in doubt. No timer fires
+        # earlier.
+        self.recheck_ms = 0
         self._doubt_since_ms = 0
         asyncio.get_running_loop().call_later(_WATCH_S, self._watch)
 
@@ -42,11 +46,13 @@ class PrimaryLease:
         if boot_seconds() <= self._store.lease_until_s:
             self.recheck_ms = 0
             return False
+
         server = self._server
         now_ms = server.clock.now_ms()
         if not self.recheck_ms:
             self._doubt_since_ms = now_ms
         self.recheck_ms = now_ms + _RECHECK_MS
+
         begin_pause(server, Pause(self.recheck_ms, everything=True))
         for connection in server.connections():
             if self._should_disconnect(connection, now_ms):
@@ -55,17 +61,19 @@ class PrimaryLease:
 
     def _should_disconnect(self, connection: Connection, now_ms: int) -> bool:
         """Whether the client should reconnect and look for the new primary."""
-        # By then a standby has taken over, if there is one.
+        # After the length of a lease, a standby has taken over, if there is one.
         lease_ms = self._server.settings.primary_lease_ms
         if (
             connection.waiter is not None
             or connection.subscriptions is not None
             or connection.tracking is not None
         ):
-            # It sends nothing, so it would never notice that it misses updates.
+            # Such a client only listens, so it would never notice that it misses
+            # updates.
             return self._doubt_since_ms + lease_ms < now_ms
+
         # A request that has not run can be retried safely. One that has run may still
-        # be committed, unless there is a standby to take over.
+        # be committed, so its client stays, unless there is a standby to take over.
         waits = connection.busy or (
             connection.output.waiting and bool(self._store.peers)
         )

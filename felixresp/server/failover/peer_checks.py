@@ -22,8 +22,10 @@ Address = tuple[str, int]
 
 _TIMEOUT_S: Final = 1.5
 _CONNECTIONS_MAX: Final = 128
-_PING: Final = b"PING\r\n"  # Unlike PROBE, a standby passes it on to its primary.
-# A primary holds back even these errors while it has no lease.
+# A standby passes PING on to its primary, but answers PROBE itself.
+_PING: Final = b"PING\r\n"
+# Replies that show that a server serves. A primary without its lease holds back even
+# these errors.
 _SERVED: Final = b"+PONG", b"$", b"-NOAUTH", b"-NOPERM"
 ALONE: Final = "it is cut off from PostgreSQL and from all other servers"
 
@@ -47,14 +49,14 @@ class Answer(Enum):
 
 
 class PeerChecks:
-    """For one event loop."""
+    """Asks other servers for their state. An instance belongs to one event loop."""
 
     def __init__(self, certificates: Certificates | None) -> None:
         self._certificates = certificates
         self._connections = asyncio.Semaphore(_CONNECTIONS_MAX)
 
     async def accepts(self, address: Address) -> bool:
-        """The kernel answers this, however busy the server is."""
+        """Whether a connection succeeds, which it does however busy the server is."""
         return await self._ask(address, b"") is Answer.CONNECTED
 
     async def answers(self, address: Address) -> bool:
@@ -63,16 +65,19 @@ class PeerChecks:
     async def why_cut_off(
         self, own: Iterable[Address], others: Iterable[Address], before: str
     ) -> str:
-        """For a server without PostgreSQL: what shows that the outage is its own, and
-        fails its clients; empty if nothing does.
+        """Return why this server, which has lost PostgreSQL, is cut off on its own.
 
-        It knows only the primaries at ``own``. If one of the ``others`` has served
-        ``before``, that stands: it may just have got a new address since.
+        The result is empty unless the outage is this server's own and fails its
+        clients. ``own`` has the primaries that this server knows, and ``before`` is the
+        last result. If that says that one of the ``others`` serves, it stands: that
+        server may just have got a new address since.
         """
         theirs = await self._ask_all(others, _PING)
-        # Second, so that the end of an outage never shows at the others alone.
+        # Ask the own primaries second. In the other order, an outage that ends between
+        # the two questions would seem to have ended only for the others.
         if Answer.SERVED in (await self._ask_all(own, PROBE)).values():
             return ""
+
         for (host, port), answer in theirs.items():
             if answer is Answer.SERVED:
                 return f"it is cut off from PostgreSQL, and {host}:{port} serves"
@@ -96,12 +101,14 @@ class PeerChecks:
                 return Answer.REFUSED
             except (OSError, ValueError):  # Also a timeout, and a malformed host name.
                 return Answer.NONE
+
             try:
                 if not request:
                     return Answer.CONNECTED
                 reply = await self._exchange(reader, writer, request)
             finally:
                 writer.close()
+
         if reply == STANDING_BY:
             return Answer.STANDING_BY
         return Answer.SERVED if reply.startswith(_SERVED) else Answer.CONNECTED
@@ -112,7 +119,8 @@ class PeerChecks:
         """The reply's first line; empty if none comes."""
         replies: Reader = reader
         requests: Writer = writer
-        with suppress(OSError, ValueError):  # The latter for an endless line.
+        # readline() raises ValueError for a line that is too long.
+        with suppress(OSError, ValueError):
             async with asyncio.timeout(_TIMEOUT_S):
                 if self._certificates is not None:
                     replies = requests = await TLSStream.connect(

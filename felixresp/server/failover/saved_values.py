@@ -12,17 +12,23 @@ import json
 from hashlib import sha256
 from typing import Final
 
-_KEPT_MAX: Final = 32  # Of values, and of servers, for each name.
-# This prefix gives a name a second row, as 0.9.0 could not read a longer row.
+# For each name, this many values and this many servers are remembered.
+_KEPT_MAX: Final = 32
+# Prefixed to a name, this is the key of a second row for that name. Release 0.9.0 could
+# not read a longer first row.
 _SAME_AS_STARTED: Final = b"same as started: "
 
 
 class SavedValues:
-    """It holds only digests. ``server`` tells this server from the others."""
+    """The saved values of each setting and user, kept only as digests.
+
+    ``server`` is a name that tells this server from the others.
+    """
 
     def __init__(self, dumped: bytes, server: str) -> None:
         self._server = _digest(server.encode())
-        # By name: the saved values, the newest last; and each server's at its start.
+        # By name: the saved values, newest last, and the value that each server last
+        # started with.
         self._rows: dict[str, tuple[list[str], dict[str, str]]] = json.loads(
             dumped or b"{}"
         )
@@ -39,8 +45,8 @@ class SavedValues:
         values[:] = [*(each for each in values if each != new), new][-_KEPT_MAX:]
 
     def note_same_as_started(self, name: bytes, value: bytes) -> None:
-        """Let a file have this value in place of the one from before any change at run
-        time. Going from either to the other is then no edit."""
+        """Let a file have ``value`` in place of the value from before any change at run
+        time. Going from either of the two to the other is then no edit."""
         self._rows[_digest(_SAME_AS_STARTED + name)] = [_digest(value)], {}
 
     def note_start(self, name: bytes, own: bytes) -> None:
@@ -55,6 +61,9 @@ class SavedValues:
         ``started`` is the value from before any change at run time."""
         values, servers = self._rows.get(_digest(name), ([], {}))
         same_as_started, _ = self._rows.get(_digest(_SAME_AS_STARTED + name), ([], {}))
+
+        # Rank the known values from old to new. ``own`` is an edit if it is unknown, or
+        # older than the value that this server last started with.
         ages = dict.fromkeys([_digest(started), *same_as_started], 0)
         ages |= {each: at for at, each in enumerate(values, 1)}
         before = ages.get(servers.get(self._server, ""), 0)

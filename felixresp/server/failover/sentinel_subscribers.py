@@ -26,13 +26,18 @@ _HEAD: Final = re.compile(
 
 
 class SentinelSubscribers:
-    """One client's subscriptions; true if it should get +switch-master now."""
+    """One client's subscriptions to +switch-master.
+
+    The object is true if the client has one, and is not in the middle of a reply.
+    """
 
     def __init__(self, known_primary: tuple[str, int] | None = None) -> None:
-        self.known_primary = known_primary  # When it connected, or was last told.
+        # The primary when the client connected, or the last one announced to it.
+        self.known_primary = known_primary
         self._unread = b""  # The start of an incomplete reply.
         self._gave_up = False
-        self._protocols: dict[tuple[bytes, bytes], int] = {}  # By kind and name.
+        # The RESP version of each subscription, by kind (b"p" for a pattern) and name.
+        self._protocols: dict[tuple[bytes, bytes], int] = {}
 
     def __bool__(self) -> bool:
         return bool(self._protocols) and not self._unread
@@ -42,12 +47,14 @@ class SentinelSubscribers:
         Sentinel client would get."""
         if self._gave_up:
             return
+
         data, start = self._unread + replies, 0
         while end := _end_of_reply(data, start):
             if found := _CONFIRMATION.fullmatch(data, start, end):
                 self._note_confirmation(*found.groups(b""))
             start = end
         self._unread = data[start:]
+
         if len(self._unread) > _UNREAD_BYTES_MAX:
             self._gave_up, self._unread = True, b""
             self._protocols.clear()
