@@ -17,11 +17,14 @@ class DiskWatch:
     def __init__(self, space: StoreSpace) -> None:
         self._space = space
         self._reason_due_ms = 0
-        self._logged = LoggedReasons()  # Since writes are refused.
-        self._logged_errors = LoggedReasons()  # Since checkpoints fail.
+        # Reasons logged since writes began to be refused.
+        self._logged = LoggedReasons()
+        # Errors logged since checkpoints began to fail.
+        self._logged_errors = LoggedReasons()
 
     def note_checkpoints(self, store: Store) -> None:
-        """In PostgreSQL they may fail while writes go on."""
+        """Log when checkpoints fail or recover. In PostgreSQL they may fail while
+        writes go on."""
         error = self._space.checkpoint_error = store.statistics.checkpoint_error
         if not error:
             if self._logged_errors.clear() and not store.statistics.checkpoint_failures:
@@ -36,11 +39,14 @@ class DiskWatch:
         space.full, space.exhausted = True, exhausted
         space.only_deletions = exhausted and store.takes_deletions()
         space.room_for_jobs = store.room_for_jobs()
+
         if has_changed or now_ms >= self._reason_due_ms:
             self._reason_due_ms = now_ms + _REASON_MS
             reason = store.write_error()
             space.lacks_memory = NO_MEMORY in reason
-            if store.has_reserve():  # Finished jobs have freed what they wrote.
+            # The store has its whole reserve again: finished jobs have freed what they
+            # wrote.
+            if store.has_reserve():
                 space.written_bytes = space.least_bytes = 0
             if self._logged.is_new(reason):
                 log_line(f"{reason}: commands that add data are refused", "error")

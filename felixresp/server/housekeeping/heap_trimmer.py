@@ -19,13 +19,16 @@ from felixresp.system.memory import resident_bytes, trim_heap
 _CHECK_MS: Final = 1000
 _IDLE_CPU_S: Final = 0.02  # Less CPU time than this between two checks means idle.
 _GROWTH_MIN_BYTES: Final = 32 * MiB
-# Deleted strings go unnoticed, so trim this often anyway.
+# Memory freed by deleting strings goes unnoticed, so trim this often anyway.
 _FORCED_TRIM_MS: Final = 600_000
 
 
 class HeapTrimmer:
-    """``node_bytes`` returns the size of the cached entries; ``free_buffers`` frees
-    working memory."""
+    """Trims the heap of an idle server.
+
+    ``node_bytes`` returns the size of the cached entries; ``free_buffers`` frees
+    working memory.
+    """
 
     def __init__(
         self,
@@ -38,17 +41,20 @@ class HeapTrimmer:
         self._check_ms = NEVER
         self._forced_trim_ms = now_ms + _FORCED_TRIM_MS
         self._cpu_s = 0.0
-        self._baseline_bytes = self._overhead_bytes()  # As of the last trim.
+        # The overhead after the last trim, or the lowest since.
+        self._baseline_bytes = self._overhead_bytes()
 
     def check(self, now_ms: int) -> int:
         """Trim if the server is idle; return when to check again. Called whenever the
         server's timer fires."""
         if now_ms < self._check_ms < NEVER:
             return self._check_ms
+
         cpu_s, before_s = cpu_seconds(), self._cpu_s
         idle = self._check_ms < NEVER and cpu_s - before_s < _IDLE_CPU_S
         self._cpu_s = cpu_s
         self._check_ms = NEVER if idle else now_ms + _CHECK_MS
+
         if idle:
             self._maybe_trim(now_ms)
         return self._check_ms
@@ -58,6 +64,7 @@ class HeapTrimmer:
         due."""
         overhead_bytes = self._overhead_bytes()
         self._baseline_bytes = min(self._baseline_bytes, overhead_bytes)
+
         if (
             overhead_bytes > self._baseline_bytes + _GROWTH_MIN_BYTES
             or now_ms >= self._forced_trim_ms
