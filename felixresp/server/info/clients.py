@@ -28,8 +28,11 @@ def count_watching(server: Server) -> int:
 
 
 class ClientBuffers:
-    """The clients' memory, and their largest buffers. With many clients they are
-    measured at most once a second, as some libraries send INFO to connect."""
+    """The clients' memory, and their largest buffers.
+
+    With many clients these are measured at most once a second, as some libraries send
+    INFO whenever they connect.
+    """
 
     def __init__(self) -> None:
         self.input_max = self.output_max = self.total_bytes = 0
@@ -43,6 +46,7 @@ class ClientBuffers:
         clients = connections()
         if len(clients) > _FEW_CLIENTS:
             self._valid_until_ms = now_ms + _SAMPLE_MS
+
         self.input_max = self.output_max = 0
         self.total_bytes = len(clients) * idle_bytes(clients[0]) if clients else 0
         for client in clients:

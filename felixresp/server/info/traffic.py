@@ -9,11 +9,12 @@ if TYPE_CHECKING:
 
 
 class Traffic:
-    """Connections and their sockets add to the totals."""
+    """The bytes received and sent, which connections and their sockets add up here."""
 
     def __init__(self) -> None:
         self.received_bytes = self.sent_bytes = 0
-        # asyncio does not tell when it sends, so its connections are asked.
+        # Connections on asyncio's transports. asyncio does not report when it sends, so
+        # totals() asks each of them.
         self.on_asyncio: set[Connection] = set()
         self.closed_for_input = 0  # Clients closed for client-query-buffer-limit.
 

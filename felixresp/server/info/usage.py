@@ -9,7 +9,10 @@ _SAMPLE_MIN_MS = 1000
 
 
 class Usage:
-    """Created before the data is loaded, while all totals are 0."""
+    """Measures the server's use of time and memory.
+
+    It is created before the data is loaded, while all totals are 0.
+    """
 
     def __init__(self, now_ms: int) -> None:
         self.started_ms = self._cleared_ms = now_ms
