@@ -1,7 +1,7 @@
 """Accept clients on asyncio's loop.
 
-asyncio's own server takes every descriptor before a client can be refused. Then it logs
-a traceback, and starts a timer, for each place in the backlog.
+asyncio's own server accepts clients until no descriptor is left, before any of them can
+be refused. Then it logs a traceback, and starts a timer, for each place in the backlog.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Admit = Callable[[socket], None]
 
 
 class Acceptor:
-    """It owns the listening sockets."""
+    """Accepts clients on listening sockets, which it owns and closes."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, accepts_max: int = _ACCEPTS_MAX
@@ -53,17 +53,22 @@ class Acceptor:
                 sock, _address = listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError:  # Out of descriptors or memory, or see ClientPorts.
+            except OSError:
+                # Out of descriptors or memory, or ClientPorts has stopped the socket
+                # from listening.
                 self._loop.remove_reader(listener)
                 self._loop.call_later(_PAUSE_S, self._resume, listener)
                 return
+
             has_room = has_spare_fds(sock.fileno())
             try:
                 self._listeners[listener](sock)
             except OSError:  # The client is gone already.
                 sock.close()
             if not has_room:
-                return  # It is refused: let its descriptor be freed first.
+                # This client is being refused. Let its descriptor be freed before the
+                # next accept.
+                return
 
 
 class SocketTasks:

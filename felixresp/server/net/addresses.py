@@ -37,6 +37,7 @@ async def bind_addresses(settings: Settings) -> list[socket.socket]:
     if settings.tls_port and not AVAILABLE:  # asyncio would serve it unencrypted.
         msg = "tls-port needs Linux; elsewhere put a proxy for TLS before the --port"
         raise InvalidSetting(msg)
+
     sockets: list[socket.socket] = []
     with ExitStack() as stack:
         for flag in _ROUTER_PORTS if settings.shards else _PORTS:
@@ -47,12 +48,14 @@ async def bind_addresses(settings: Settings) -> list[socket.socket]:
             if port or (flag == "port" and _wants_free_port(settings)):
                 bound = await _bind_port(settings, flag, port)
                 sockets += map(stack.enter_context, bound)
+
         if settings.store and not (sockets or settings.shards):
             msg = "other servers have to reach this one; pass a --port or a --tls-port"
             raise InvalidSetting(msg)
         if settings.unixsocket:
             sockets.append(_bind_unix_socket(settings))
         stack.pop_all()  # Success: keep the sockets open.
+
     _check_backlog(settings.tcp_backlog)
     return sockets
 

@@ -41,7 +41,7 @@ def idle_bytes(client: Connection) -> int:
 
 
 def argument_bytes(connection: Connection, request: Sequence[bytes] = ()) -> int:
-    """Of the current request, and of those that a transaction has queued."""
+    """Return the size of the current request, and of those that MULTI has queued."""
     size = connection.queued_bytes
     for argument in _current_arguments(connection, request):
         size += len(argument)
@@ -70,6 +70,7 @@ def describe(
     flags += "e" if connection.no_evict else ""
     flags += "T" if connection.no_touch else ""
     flags += "r" if connection.reads_anywhere else ""
+
     sock = connection.transport.get_extra_info("socket")
     name = connection.name.decode("latin-1")
     lib_name = connection.lib_name.decode("latin-1")
@@ -80,6 +81,7 @@ def describe(
     )
     subscriptions = connection.subscriptions or Subscriptions()
     sub, psub, ssub = map(subscriptions.count, Kind)
+
     not_finished = len(connection.requests) + bool(request or connection.waiter)
     size_bytes = memory_bytes(connection, request)
     return (

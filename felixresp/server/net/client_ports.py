@@ -1,7 +1,7 @@
 """Refuse new connections for a while, without giving up the ports.
 
-A client tries its next address only if a connection fails. So it does not help to
-accept one and close it.
+A client tries its next address only if connecting fails. So accepting a connection and
+closing it would not send the client elsewhere.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ from felixresp.system.reasons import LoggedReasons
 
 
 class ClientPorts:
-    """The TCP sockets among ``listeners``, in every process that shares them.
+    """Stops and resumes listening on the TCP sockets among ``listeners``.
 
-    Linux lets a socket stop listening and start again. Elsewhere it goes on listening.
+    That affects every process that shares the sockets. It works only on Linux;
+    elsewhere they go on listening.
     """
 
     def __init__(self, listeners: Sequence[socket], settings: Settings) -> None:
@@ -31,7 +32,11 @@ class ClientPorts:
         self._logged = LoggedReasons()
 
     def refuse(self, should_refuse: bool) -> None:
-        """Call this after each check: a port that failed to open is tried again."""
+        """Start or stop refusing connections.
+
+        Call this after each health check, so that a port that failed to open is tried
+        again.
+        """
         if should_refuse:
             self._stop_listening()
         elif self._is_refusing:
@@ -43,10 +48,13 @@ class ClientPorts:
         self._is_refusing = True
         for sock, address in self._addresses.items():
             with suppress(OSError):
-                # After a second shutdown, all later connections would begin at EOF.
+                # Shut down only a socket that listens. After a second shutdown, all
+                # later connections would begin at EOF.
                 if sock.getsockopt(SOL_SOCKET, SO_ACCEPTCONN):
                     sock.shutdown(SHUT_RD)
-                    sock.bind(address)  # A port that the kernel chose was given up.
+                    # The shutdown gives up a port that the kernel chose, so bind it
+                    # again.
+                    sock.bind(address)
 
     def _listen_again(self) -> None:
         self._is_refusing = False
@@ -61,5 +69,6 @@ class ClientPorts:
                 )
                 if self._logged.is_new(line):
                     log_line(f"{line}; stop what listens there", "error")
+
         if not self._is_refusing:
             self._logged.clear()

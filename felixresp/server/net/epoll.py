@@ -38,15 +38,16 @@ if TYPE_CHECKING:
 AVAILABLE = hasattr(select, "epoll")
 
 _READ_BYTES: Final = 64 * 1024
-_EVENTS_MAX: Final = 256  # Kept small: one turn's events share one clock reading.
-_EXTRA_POLLS_MAX: Final = 8  # Per turn, to extend its group commit.
+_EVENTS_MAX: Final = 256  # Kept small, as one turn's events share one clock reading.
+# Further polls in one turn, so that more requests share its commit.
+_EXTRA_POLLS_MAX: Final = 8
 # The largest read whose bytes object fits pymalloc's 512 bytes and so avoids malloc.
-# Used until a client sends more than that at once.
+# Reads have this size until a client sends more at once.
 _SMALL_READ_BYTES: Final = 479
 _ACCEPTS_MAX = 64  # Per listener and turn.
 _DISCARD_READS_MAX = 64  # Reads of leftover input before a close.
 _CATCH_UP_MS: Final = 1000  # The longest that earlier input may delay a timeout.
-_ACCEPT_PAUSE_S = 0.1  # After running out of descriptors or memory.
+_ACCEPT_PAUSE_S = 0.1  # How long accepting pauses after descriptors or memory ran out.
 _HIGH_WATER_BYTES = 64 * 1024
 _LOW_WATER_BYTES = 16 * 1024
 
@@ -75,15 +76,19 @@ class Sockets:
         self.traffic = server.traffic
         self.epoll = select.epoll()
         self._wait = native.wait if COMPILED else select.epoll.poll
+
         # Input offset per client that must be served before timeouts may fire.
         self._catch_up_to: dict[Connection, int] = {}
         self._catch_up_began_ms = self._caught_up_ms = 0
+
         self.transports: list[SocketTransport | None] = []  # Indexed by descriptor.
         self._listeners: dict[int, socket.socket] = {}
-        self._paused_listeners: set[int] = set()  # They are not registered.
+        # Listeners that are out of epoll for a moment.
+        self._paused_listeners: set[int] = set()
         self._handshakes: Handshakes | None = None  # Set if TLS is on.
         if server.certificates is not None:
             self._handshakes = Handshakes(server, server.certificates, self._admit)
+
         self._asyncio_fd = loop.selector.fileno()
         self.epoll.register(self._asyncio_fd, _IN)
         loop.selector.sockets = self
@@ -115,6 +120,7 @@ class Sockets:
         now_ms = server.clock.now_ms()
         due_ms = 0.0 if timeout_s is None else now_ms + timeout_s * 1000
         self.wakeup_requested = False
+
         while events := wait(epoll, timeout_s, _EVENTS_MAX):
             try:
                 server.begin_turn(len(events) == 1)
@@ -122,11 +128,14 @@ class Sockets:
                 asyncio_ready = self._serve(events)
                 if 1 < len(events) < _EVENTS_MAX:
                     self._extend_group_commit()
+                # Ending the turn commits its changes, and then sends the replies that
+                # waited.
                 server.end_turn()
                 if asyncio_ready:
                     return True
             except Exception:  # asyncio's loop would log it and continue too.
                 log_exception()
+
             if self.wakeup_requested:
                 return False
             now_ms = server.clock.now_ms()  # A commit may have taken long.
@@ -134,6 +143,7 @@ class Sockets:
                 timeout_s = (due_ms - now_ms) / 1000
                 if timeout_s <= 0:
                     return False
+
         self.idle_ms += server.clock.now_ms() - now_ms
         return False
 
@@ -149,12 +159,14 @@ class Sockets:
         if not self._catch_up_to:
             self._catch_up_began_ms = now_ms
             self._begin_catch_up()
+
         late = now_ms >= self._catch_up_began_ms + _CATCH_UP_MS
         self._catch_up_to = {
             connection: received_bytes
             for connection, received_bytes in self._catch_up_to.items()
             if not late and not connection.has_served(received_bytes)
         }
+
         if not self._catch_up_to:
             self._caught_up_ms = now_ms if late else self._catch_up_began_ms
         return self._caught_up_ms
@@ -168,6 +180,7 @@ class Sockets:
             for listener in list(self._listeners.values()):
                 self._accept(listener, queued_max)
             events = self._poll_all()
+
         events = [event for event in events if self._transport_of(event[0])]
         offsets = {c: c.received_bytes for c in self._server.ready_queue}
         for fd, _ in events:
@@ -175,6 +188,7 @@ class Sockets:
                 connection = transport.connection
                 offsets[connection] = connection.received_bytes + unread_bytes(fd)
         self._catch_up_to = offsets
+
         for start in range(0, len(events), _EVENTS_MAX):
             part = events[start : start + _EVENTS_MAX]
             self._server.begin_turn(len(part) == 1)
@@ -187,11 +201,13 @@ class Sockets:
         """While a script of ``caller`` runs: accept clients, and read input without
         running it. Returns the other connections that have input."""
         server = self._server
+
         readable = {fd for fd, event in self._poll_all() if event & _IN}
         for fd in readable & self._listeners.keys():
             self._accept(self._listeners[fd], in_script=True)
         if self._handshakes is not None:
             self._handshakes.polled.advance()
+
         found = []
         for fd, transport in enumerate(self.transports):
             if transport is None or transport.connection is caller:
@@ -199,7 +215,9 @@ class Sockets:
             connection = transport.connection
             if not connection.blocked and (fd in readable or transport.has_input):
                 connection.defer_input()
-                server.ready(connection)  # A queued connection only buffers its input.
+                # A connection in the ready queue only buffers new input, and does not
+                # run it.
+                server.ready(connection)
                 if not transport.has_input:
                     transport.receive()
                 transport.deliver_input(0)
@@ -215,17 +233,22 @@ class Sockets:
 
     def _serve(self, events: list[tuple[int, int]], *, all_read: bool = True) -> bool:
         """Handle events within a turn; return whether asyncio's descriptor is ready.
-        ``all_read``: the events cover all pending input, unless the list is full."""
+
+        ``all_read`` says that the events cover all pending input, unless the list is
+        full.
+        """
         asyncio_ready = False
         server = self._server
         polled_ms, turn = server.now_ms, server.turn
         transports = self.transports
+
         # Read first, so that reads do not count as command time.
         for fd, event in events:
             # _transport_of(), inlined: the call is measurable in plain Python.
             transport = transports[fd] if fd < len(transports) else None
             if transport is not None and event == _IN:
                 transport.receive()
+
         for fd, event in events:
             transport = self._transport_of(fd)
             began_ns, turn.ended_ns = turn.ended_ns, 0
@@ -244,6 +267,9 @@ class Sockets:
                 log_exception()
                 if transport is not None:
                     transport.abort()
+
+        # All input that came before the poll has run, so no ack is left unread, and
+        # claims that were due by then may expire.
         if all_read and len(events) < _EVENTS_MAX and not server.ready_queue:
             server.dataset.keyspace.ledger.caught_up_ms = polled_ms
         return asyncio_ready
@@ -256,17 +282,22 @@ class Sockets:
         for _ in range(_EXTRA_POLLS_MAX):
             if not committer.can_extend or server.ready_queue or server.turn_overdue:
                 return
+
             server.turn.send()
             events = self._wait(self.epoll, 0, _EVENTS_MAX)
             events = [event for event in events if self._may_join_commit(event[0])]
             if not events:
                 return
+
             server.renew_turn()
             self._serve(events, all_read=False)
 
     def _may_join_commit(self, fd: int) -> bool:
-        """Only clients with no pending reply may join. The others have had their share,
-        and reading their EOF now would lose the entries just delivered to them."""
+        """Whether this client's new input may be read before the due commit.
+
+        Only a client with no pending reply may join. The others have had their share,
+        and reading their EOF now would lose the entries just delivered to them.
+        """
         transport = self._transport_of(fd)
         return transport is not None and transport.connection.output.empty
 
@@ -280,14 +311,18 @@ class Sockets:
         port = port_in(listener.getsockname())
         if not speaks_tls(settings, port):
             handshakes = None
+
         for _ in range(at_most):
             try:
                 sock, _ = listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError:  # Out of descriptors or memory, or see ClientPorts.
+            except OSError:
+                # Out of descriptors or memory, or ClientPorts has stopped the socket
+                # from listening.
                 self._pause_accepts(listener)
                 return
+
             try:
                 sock.setblocking(False)
                 if port:  # A Unix socket has no port.
@@ -295,9 +330,12 @@ class Sockets:
             except OSError:  # The client is gone already.
                 sock.close()
                 continue
+
             if handshakes is not None:
                 handshakes.start(sock, in_script=in_script)
-            elif self._admit(sock):  # Refused: let its descriptor be freed first.
+            elif self._admit(sock):
+                # The client was refused. Let its descriptor be freed before the next
+                # accept.
                 return
 
     def _admit(self, sock: socket.socket, tls: TLSSession | None = None) -> bool:
@@ -312,8 +350,11 @@ class Sockets:
             return False
 
     def _pause_accepts(self, listener: socket.socket) -> None:
-        """Stop accepting briefly. epoll would report the pending clients at once, and
-        a socket that does not listen even with an empty event mask."""
+        """Take the listener out of epoll for a moment.
+
+        Otherwise epoll would report its pending clients again at once. An empty event
+        mask is not enough: epoll still reports a socket that has stopped listening.
+        """
         fd = listener.fileno()
         if fd not in self._paused_listeners:
             self._paused_listeners.add(fd)
@@ -344,13 +385,16 @@ class SocketTransport(Transport):
         self._read_size = _SMALL_READ_BYTES  # Grows once the client sends more.
         self.connection = connection
         self._tls = tls
-        self._received: bytes | None = None  # b"" is EOF.
+
+        # Input that is not delivered yet; b"" is EOF.
+        self._received: bytes | None = None
         self._unsent = bytearray()
         self._sent_bytes = 0
         self._events = _IN
         self._closing = self._lost = False
         self._paused = False
         self._finishing: Handle | None = None
+
         sockets.transports[self._fd] = self
         sockets.epoll.register(self._fd, _IN)
         connection.connection_made(self)
@@ -367,6 +411,7 @@ class SocketTransport(Transport):
     def receive(self) -> None:
         if not self._events & _IN:
             return  # Reading was paused after the event was reported.
+
         try:
             data = _receive(self._fd, self._read_size)
             if len(data) == _SMALL_READ_BYTES:
@@ -386,6 +431,7 @@ class SocketTransport(Transport):
         data, self._received = self._received, None
         if data is None:
             return
+
         if self._closing:
             if not data:
                 self.pause_reading()
@@ -406,17 +452,20 @@ class SocketTransport(Transport):
         """Decrypt TLS input for the connection. Statistics count the wire's bytes."""
         tls, connection = self._tls, self.connection
         assert tls is not None
+
         try:
             data = tls.decrypt(ciphertext)
         except OSError as error:
             self.write(b"")  # Send the TLS alert, if there is one.
             self._disconnect(error)
             return
+
         if tls.must_send:
             self.write(b"")
         if ciphertext:
             connection.received_bytes += len(ciphertext) - len(data)
             self._sockets.traffic.received_bytes += len(ciphertext) - len(data)
+
         if data:
             connection.data_received(data)
         if tls.ended and not self._closing:
@@ -447,6 +496,7 @@ class SocketTransport(Transport):
     def write(self, data: bytes) -> None:
         if self._tls is not None:
             data = self._tls.encrypt(data)
+
         if self._unsent:
             self._unsent += data
         else:
@@ -457,12 +507,14 @@ class SocketTransport(Transport):
             except OSError as error:
                 self._disconnect(error)
                 return
+
             self._sent_bytes += sent
             self._sockets.traffic.sent_bytes += sent
             if sent == len(data):
                 return
             self._unsent += memoryview(data)[sent:]
             self._set_events(self._events | _OUT)
+
         if len(self._unsent) > _HIGH_WATER_BYTES and not self._paused:
             self._paused = True
             self.connection.pause_writing()
@@ -522,14 +574,17 @@ class SocketTransport(Transport):
         except OSError as error:
             self._disconnect(error)
             return
+
         self._sent_bytes += sent
         self._sockets.traffic.sent_bytes += sent
         del self._unsent[:sent]
+
         if not self._unsent:
             self._set_events(self._events & ~_OUT)
             if self._closing:
                 self._close_gracefully()
                 return
+
         if self._paused and len(self._unsent) <= _LOW_WATER_BYTES:
             self._paused = False
             self.connection.resume_writing()
@@ -559,7 +614,8 @@ class SocketTransport(Transport):
         self._finishing = self._sockets.loop.call_soon(self._finish, error)
 
     def finish_now(self) -> bool:
-        """If it is disconnected, close the socket without waiting for the loop."""
+        """Close a disconnected socket without waiting for the loop. Return whether the
+        socket was disconnected."""
         if self._finishing is None:
             return False
         self._finishing.cancel()

@@ -45,7 +45,10 @@ class Turns(Protocol):
 
 
 async def _without_cycle(operation: Awaitable[_T]) -> _T:
-    """The future of a failed socket operation is in the traceback of its own error."""
+    """Await a socket operation, and drop the traceback if it fails.
+
+    The traceback refers to the future that holds the error: a reference cycle.
+    """
     try:
         return await operation
     except OSError as error:
@@ -138,6 +141,7 @@ class Listener:
         loop = asyncio.get_running_loop()
         for sock in sockets:
             sock.listen(backlog(self._server.settings))
+
         if AVAILABLE and isinstance(loop, Loop):
             self._sockets = Sockets(loop, self._server)
             self._sockets.listen(sockets)
@@ -167,7 +171,8 @@ class Listener:
         return caught_up_ms
 
     def buffer_input(self, caller: Client) -> Sequence[Connection]:
-        """See Sockets.buffer_input. asyncio's transports cannot be read out of turn."""
+        """Accept clients and read input during a script; return the connections that
+        have input. asyncio's transports cannot be read then, so they give none."""
         return () if self._sockets is None else self._sockets.buffer_input(caller)
 
     @property

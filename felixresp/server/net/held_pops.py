@@ -19,15 +19,20 @@ POPS: Final = frozenset(
     b"lpop rpop lmpop lmove lmovem rpoplpush zpopmin zpopmax zmpop"
     b" blpop brpop blmpop blmove blmovem brpoplpush bzpopmin bzpopmax bzmpop".split()
 )
-SAVE_S: Final = 0.3  # The manual promises 0.25 s. The rest is for the network.
-RECENT_POP_S: Final = 2.0  # The reply to a pop may leave much later than the pop ran.
+# The time that a worker gets to save a popped job. The manual promises 0.25 s; the rest
+# is for the network.
+SAVE_S: Final = 0.3
+# A stop waits only if a pop ran this recently. That is generous, as a reply may leave
+# much later than its pop ran.
+RECENT_POP_S: Final = 2.0
 _COMMIT_S: Final = 1.0
 _POLL_S: Final = 0.001
 _STANDBY_EXIT_S: Final = 10.0
 
 
 def is_pop(connection: Connection, request: list[bytes]) -> bool:
-    """False in MULTI: a transaction can save its job in the same step."""
+    """Whether the request is a pop to hold. One in MULTI is not, as the transaction can
+    save its job in the same step."""
     return connection.queued is None and request[0].lower() in POPS
 
 
@@ -36,7 +41,7 @@ class HeldPops:
 
     def __init__(self, server: Server) -> None:
         self.for_all = False
-        self.standbys: set[str] = set()  # The IDs of those that are stopping.
+        self.standbys: set[str] = set()  # The IDs of the standbys that are stopping.
         self._server = server
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -71,6 +76,8 @@ class HeldPops:
             connection.hold_pops()
         since_pop_s = (server.clock.now_ms() - server.space.popped_ms) / 1000
         if since_pop_s < RECENT_POP_S:
+            # The workers' time starts only once they have their replies. Otherwise a
+            # slow commit could use it up, and the stop would lose their jobs.
             await self._until_replies_have_left()
             await asyncio.sleep(SAVE_S)
 

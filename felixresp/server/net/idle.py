@@ -1,7 +1,8 @@
 """Apply ``timeout`` to a connection that has sent nothing for that long.
 
-A router's link is only a part of its client, so the router is asked: it closes the
-client, or shows that it is in use. Output is still sent while the peer reads it.
+A router's link is only one of its client's links, so the router is asked first: it
+closes the client, or shows that the client is in use. Pending output is still sent as
+long as the peer reads it.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
     from felixresp.server.net.output import Transport
 
-_GRACE_MS: Final = 5000  # For a router's answer, or for the peer to read on.
+# How long to wait for a router's answer, or for the peer to read more output.
+_GRACE_MS: Final = 5000
 
 
 class Idleness:
@@ -34,6 +36,7 @@ class Idleness:
             connection.end()
 
     def check(self, connection: Connection, now_ms: int) -> None:
+        """Close the connection once its pending output has not moved for the grace."""
         output = connection.output
         pending_bytes = output.size_bytes() + _unsent_bytes(connection.transport)
         if pending_bytes != self._pending_bytes or output.waiting:

@@ -1,4 +1,4 @@
-"""Open a crowd's links to one primary, a few at a time.
+"""Open the links of many clients to one primary, a few at a time.
 
 Handshakes that all run at once end together, too late for every client's timeout. And
 thousands of retries at a dead primary would take the CPU that the takeover needs.
@@ -13,19 +13,20 @@ from typing import Final, TypeVar
 _T = TypeVar("_T")
 
 _OPENING_MAX: Final = 64  # Well below the primary's default tcp-backlog.
-_OPENING_TLS_MAX: Final = 16  # The CPU is the limit, so more only delay the first.
+# TLS handshakes are limited by the CPU, so more at once only delay the first ones.
+_OPENING_TLS_MAX: Final = 16
 _QUEUED_S: Final = 60.0
 
 
 class LinkQueue:
-    """It has one entry for each client, so ``maxclients`` limits its length."""
+    """The clients that wait for a link. ``maxclients`` limits their number."""
 
     def __init__(self, *, has_tls: bool) -> None:
         self._opening = asyncio.Semaphore(_OPENING_TLS_MAX if has_tls else _OPENING_MAX)
         self._answered_s = 0.0
 
     def note_answer(self) -> None:
-        """The primary has greeted or refused a link, so it is worth waiting for."""
+        """Note that the primary has answered a link, so it is worth waiting for."""
         self._answered_s = asyncio.get_running_loop().time()
 
     async def run(self, connect: Callable[[], Awaitable[_T]], hold_s: float) -> _T:
@@ -33,7 +34,7 @@ class LinkQueue:
         counted from now, or from the last answer to a link that was ahead."""
         loop = asyncio.get_running_loop()
         began_s = loop.time()
-        # If the primary is silent, those ahead time out first and make room.
+        # If the primary is silent, the links ahead time out first and make room.
         async with asyncio.timeout(_QUEUED_S) as timeout, self._opening:
             timeout.reschedule(max(began_s, self._answered_s) + hold_s)
             return await connect()

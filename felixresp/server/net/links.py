@@ -24,11 +24,11 @@ async def open_link(
     preamble: bytes,
     certificates: Certificates | None,
 ) -> tuple[Reader, Writer]:
-    """Start TLS if it is on here, as all servers have the same settings. Then send the
-    preamble and wait for the greeting.
+    """Send the preamble on a new connection, and wait for the greeting.
 
-    Closes the connection and raises Refused or OSError if none comes: a process that is
-    exiting, or is not the primary, may also accept a connection.
+    TLS is started first if it is on here, as all servers have the same settings. If no
+    greeting comes, this closes the connection and raises Refused or OSError: a process
+    that is exiting, or is not the primary, may also accept a connection.
     """
     reader: Reader = connection[0]
     writer: Writer = connection[1]
@@ -36,6 +36,7 @@ async def open_link(
         if certificates is not None:
             reader = writer = await TLSStream.connect(certificates, *connection)
         writer.write(preamble)
+
         try:
             greeting = await reader.readline()
         except ValueError:  # An endless line: another program has the port.
@@ -47,4 +48,5 @@ async def open_link(
     except BaseException:
         writer.close()
         raise
+
     return reader, writer

@@ -32,10 +32,12 @@ class RelayedConnection(Connection):
     def __init__(self, server: Server, secret: str) -> None:
         super().__init__(server)
         self._mark = make_mark(secret)
-        # Input buffered until the client is identified.
+        # Input buffered until the client is identified; None after that.
         self._first: bytes | None = b""
         self._to_bus: StreamReader | None = None
-        self._is_local_link = False  # It has come past TLS, so it needs the secret.
+        # Set for a shard's Unix socket. That bypasses TLS, so the peer must send the
+        # secret.
+        self._is_local_link = False
 
     def connection_made(self, raw: object) -> None:
         super().connection_made(raw)
@@ -57,6 +59,7 @@ class RelayedConnection(Connection):
             self.enforce_protected_mode()
             if not data:
                 return
+
         super().data_received(data, began_ns)
         if self.waiter is not None and self.router_mark is not None:
             self._wake_if_told()
@@ -69,17 +72,21 @@ class RelayedConnection(Connection):
                 return data
             self.kill()
             return None
+
         line, end, rest = data.partition(b"\r\n")
         if not end and len(data) < PREAMBLE_BYTES_MAX:
             self._first = data
             return None
+
         words, server = line[len(self._mark) :].split(b" "), self._server
-        if words[1] == ROUTER:  # It sends nothing before it is greeted.
+        # A router sends nothing more before it is greeted, so ``rest`` is empty.
+        if words[1] == ROUTER:
             self.link_version = min(int((*words, b"1")[4]), VERSION)
             self._become_link(words[0], words[2], words[3])
         elif words[1] == BUS and server.bus is not None:
             self._to_bus = server.bus.accept(self)
         elif words[0] == NO_CLIENT:
+            # A standby is about to stop. The greeting tells it when it may.
             server.held_pops.before_standby_stops(words[3].decode(), self._greet)
         else:
             self._apply_preamble(*words)
@@ -93,7 +100,9 @@ class RelayedConnection(Connection):
         if self._server.scripting.running is None:
             self.output.put(GREETING)
             self.output.flush()
-        else:  # No commit ends meanwhile, and SCRIPT KILL must get through.
+        else:
+            # A queued greeting could wait for a commit, and none ends during a script.
+            # The client must get through to send SCRIPT KILL.
             self.transport.write(GREETING)
 
     def take_turn(self) -> None:
@@ -110,21 +119,25 @@ class RelayedConnection(Connection):
 
     def _become_link(self, address: bytes, here: bytes, expected: bytes) -> None:
         """Serve a router's client, if this shard has the slots that the router expects.
-        ``expected`` has the client's ID too."""
+
+        ``expected`` is ``ID:FIRST-LAST``: the client's ID, and the range of slots.
+        """
         server, shard = self._server, self._server.shard
         client_id, _, slots = expected.partition(b":")
         if shard is None or slots != b"%d-%d" % (shard.first_slot, shard.last_slot):
             self.kill()
             return
+
         self._first = None
         self.address, self.local_address = address, here
         self.port_kind = PortKind.PLAIN
         self.choose_path()
         self.enforce_protected_mode()
+
         server.renumber(self, int(client_id))
         if not self.closing:
             self.router_mark, self.output.to_router = self._mark, True
-            # It reveals no data, so it need not wait for a commit.
+            # The report reveals no data, so it need not wait for a commit.
             self.transport.write(routed.report(server, self))
 
     def connection_lost(self, _exc: Exception | None) -> None:
@@ -143,7 +156,9 @@ class RelayedConnection(Connection):
         self.address, self.port_kind = address, PortKind(port_kind.decode())
         self.choose_path()
         if node.decode() == self._server.run_id:
-            self.local_address = here  # It waited there until this server took over.
+            # The client connected to this very server, and waited while it was a
+            # standby.
+            self.local_address = here
         else:
             self.relayed = node.decode()
             self.redirected = self.port_kind is PortKind.CLUSTER

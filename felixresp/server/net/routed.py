@@ -44,7 +44,8 @@ def run_control_request(
         case router_link.ELSEWHERE:
             link.shard_channels_elsewhere = int(request[2])
         case _:
-            pass  # WAKE has had its effect, if there was a wait.
+            # WAKE ends a wait as soon as it arrives, so nothing is left to do here.
+            pass
     return b""
 
 
@@ -62,9 +63,11 @@ def report(server: Server, link: Connection) -> bytes:
         link.no_evict,
         link.no_touch,
     )
+
     channels, patterns, by_slot = map(
         (link.subscriptions or Subscriptions()).count, Kind
     )
+
     return Report(
         session,
         authenticated=not link.unauthenticated,
@@ -81,16 +84,21 @@ def report(server: Server, link: Connection) -> bytes:
 
 
 def _give_back(server: Server, link: Connection) -> bool:
-    """Undo all deliveries of the last reply, or none: only a lease can be undone."""
+    """Undo all deliveries of the last reply, or none; return whether they were undone.
+
+    Only claims of a group whose mode has leases can be undone.
+    """
     claims, link.last_claims = link.last_claims, ()
     dataset = server.dataset
     if not claims or not all(
         isinstance(claim, HandOut)
         and claim.group.mode.leases
-        and claim.group.ledger is dataset.keyspace.ledger  # Not loaded again since.
+        # The data was not loaded again since.
+        and claim.group.ledger is dataset.keyspace.ledger
         for claim in claims
     ):
         return False
+
     dataset.keyspace.return_claims(claims, server.now_ms)
     dataset.take_changes(server.now_ms)
     server.unblocker.serve()
@@ -106,14 +114,18 @@ def _permission(link: Connection, request: list[bytes]) -> Reply:
 
 
 def _adopt(server: Server, link: Connection, session: Session) -> bytes:
-    """The user is taken over without a password: as on a single connection, a client
-    stays authenticated when its password changes."""
+    """Give the link the session that the client has on its other links.
+
+    The user is taken over without a password: as on a single connection, a client stays
+    authenticated when its password changes.
+    """
     users, name = server.users, session.user
     user = users.guest if name is None else users.get(name.encode("latin-1"))
     if user is None:
         link.output.put(router_link.DISMISSED)
         link.end()
         return b""
+
     link.user, link.gave_password = user, session.gave_password
     link.db, link.resp = session.db, session.resp
     link.replies_to_skip = session.replies_to_skip

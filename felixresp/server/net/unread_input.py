@@ -17,8 +17,11 @@ def unread_bytes(fd: int) -> int:
 
 
 def abort_if_stuck(transport: asyncio.WriteTransport) -> None:
-    """Watch a client that is read no more, until its output has left. If it is still
-    sending, it may never get to read that output, so it is disconnected."""
+    """Watch a client whose input is no longer read, until its output has left.
+
+    A client that is still sending may never get to read that output, so it is
+    disconnected.
+    """
     if not transport.get_write_buffer_size():
         return
     if unread_bytes(transport.get_extra_info("socket").fileno()):
