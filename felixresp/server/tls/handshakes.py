@@ -65,6 +65,7 @@ class Handshakes:
             server.refusal_log.too_many(server.connected + pending)
             sock.close()
             return
+
         if in_script:
             self.polled.start(sock)
             return

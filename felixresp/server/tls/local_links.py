@@ -1,8 +1,8 @@
 """The links within a node that has TLS: from its routers and shards to its own shards.
 
-They use an abstract Unix socket of each shard. So they need no handshake, no CA and no
-certificate for clients. Any process of the machine can reach such a socket, or bind its
-name. Therefore both ends must run as the same user, and the shard serves only a
+These links use an abstract Unix socket of each shard, so they need no handshake, no CA
+and no client certificate. Any process of the machine can reach such a socket, or bind
+its name. Therefore both ends must run as the same user, and the shard serves only a
 connection that begins with the secret.
 """
 
@@ -25,9 +25,10 @@ def _name(host: str, port: int) -> bytes:
 
 
 def bind_local(settings: Settings) -> list[socket.socket]:
-    """A shard's socket, if it needs one and can have it."""
+    """Bind the shard's Unix socket. The list is empty without TLS, or on failure."""
     if not settings.tls_port:
         return []
+
     sock = socket.socket(socket.AF_UNIX)
     try:
         sock.bind(_name(own_address(settings.bind), settings.redirect_port))
@@ -40,9 +41,11 @@ def bind_local(settings: Settings) -> list[socket.socket]:
 
 
 def connect_local(host: str, port: int, *, can_use_tls: bool) -> socket.socket | None:
-    """Connect to this node's shard with that address, without blocking. If it has no
-    such socket, as a standby has not, returns None if the caller ``can_use_tls``.
-    Raises OSError otherwise, and if the shard's backlog is full."""
+    """Connect, without blocking, to the Unix socket of this node's shard at ``port``.
+
+    If that fails, as it does with a standby, return None if the caller ``can_use_tls``,
+    and raise OSError if not. A full backlog always raises OSError.
+    """
     sock = socket.socket(socket.AF_UNIX)
     try:
         sock.setblocking(False)

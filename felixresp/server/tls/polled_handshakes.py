@@ -15,7 +15,8 @@ from felixresp.clock import seconds
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.session import TLSSession
 
-_HEADER_BYTES: Final = 5  # Of a record; the last two are its length.
+# The header of a TLS record. Its last two bytes are the record's length.
+_HEADER_BYTES: Final = 5
 _POLL_S: Final = 0.02
 
 
@@ -38,7 +39,11 @@ class _Handshake:
         return False
 
     def _next_record(self) -> bytes:
-        """A request after the handshake must stay unread: it would be run at once."""
+        """Read exactly one TLS record.
+
+        A request that follows the handshake must stay in the socket: it would be run at
+        once, in the middle of the script.
+        """
         header = self.sock.recv(_HEADER_BYTES, MSG_PEEK)
         if not header:
             raise ConnectionResetError
@@ -49,7 +54,10 @@ class _Handshake:
 
 
 class PolledHandshakes:
-    """The script calls ``advance``. A timer finishes those that outlast the script."""
+    """Handshakes that the running script drives, by calling ``advance``.
+
+    A timer finishes those that outlast the script.
+    """
 
     def __init__(
         self,

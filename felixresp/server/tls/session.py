@@ -39,6 +39,7 @@ class TLSSession:
         incoming.write(data)
         read_size = len(data) or _RECORD_BYTES
         parts: list[bytes] = []
+
         try:
             while part := tls.read(read_size):
                 if len(part) < read_size and not incoming.pending:  # The common case.
