@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 _PAUSE_MS = 750
-# Between two pauses writes go on for this multiple of the first, and a little more. So
-# the permission to make backups is not one to stop the server.
+# After a pause, writes go on for this multiple of its length, plus _COOLDOWN_MS. So a
+# user who may make backups cannot stop the server with one pause after another.
 _COOLDOWN_FACTOR = 4
 _COOLDOWN_MS = 100
 
@@ -18,17 +18,20 @@ class BackupPause:
         self._lift: Callable[[], None] | None = None  # Set while the pause lasts.
 
     def begin(self, now_ms: int, lift: Callable[[], None]) -> int:
-        """Returns when the server is to resume writes, unless ``lift`` is called."""
+        """Begin a pause, and return the time at which the server must resume writes.
+
+        ``lift`` is kept, and called if the pause ends before that time.
+        """
         self._began_ms, self._lift = now_ms, lift
         self._cool_down(_PAUSE_MS)
         return now_ms + _PAUSE_MS
 
     def note_resumed(self) -> None:
-        """The server takes writes again: the time is up, or after CLIENT UNPAUSE."""
+        """Note that writes have resumed, at the time limit or by CLIENT UNPAUSE."""
         self._lift = None
 
     def end(self, now_ms: int) -> bool:
-        """End the pause, and tell whether it has lasted until now."""
+        """End the pause. Return False if writes had resumed already."""
         if self._lift is None:
             return False
         self.cancel()

@@ -4,9 +4,10 @@ The client requests a checkpoint and then reads it in chunks while the server ke
 running. Until then the store must keep the snapshot's pages or rows, and grows, so
 only one backup runs at a time, and a slow one is aborted.
 
-For a backup of several shards the client chooses the snapshot's moment: see
-cli/shards/snapshots.py. Other checkpoints are held back before, so that this one can
-begin at once. It is written after the pause, and opened before the next replaces it.
+For a backup of several shards, the client pauses writes on all of them, so that their
+snapshots show one moment (cli/shards/snapshots.py). Other checkpoints are held back
+beforehand, so that the backup's can begin at once. That checkpoint is written after the
+pause, and opened for reading before the next one replaces it.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     from felixresp.server.dataset import Dataset
 
 _IDLE_TIMEOUT_MS = 60_000
-_HOLD_MS = 5000  # How long checkpoints wait for a silent client.
+_HOLD_MS = 5000  # How long checkpoints are held back for a silent client.
 _GROWTH_BYTES = 1024 * MiB
 
 _BACKUP_RUNNING = b"ERR Another client makes a backup: wait until it is done"
@@ -44,7 +45,7 @@ _NOT_RESUMED = b"ERR The backup has no snapshot until BACKUP RESUME has returned
 
 
 class _Step(Enum):
-    STARTED = auto()  # Any checkpoint from now on will do.
+    STARTED = auto()  # The backup may read any checkpoint from now on.
     PREPARING = auto()
     PAUSED = auto()
     RESUMED = auto()
@@ -57,7 +58,7 @@ class Backups:
         self._step = _Step.STARTED
         self._client_id = 0  # The client that is making a backup; 0 for none.
         self._pieces: Iterator[bytes | None] | None = None
-        self._keyspace: object = None  # The one whose checkpoint was requested.
+        self._keyspace: object = None  # The keyspace whose checkpoint was requested.
         self._resources = ExitStack()
         self._read_ms = self._size_bytes = 0
         self._abort_error = b""  # Why the last backup was aborted.
@@ -68,23 +69,29 @@ class Backups:
         abandoned = now_ms - self._read_ms > _IDLE_TIMEOUT_MS
         if self._client_id not in (0, client_id) and not abandoned:
             raise CommandError(_BACKUP_RUNNING)
-        if not self._dataset.pruned:  # A restore would refuse the file.
+        # A restore would refuse a file that still has keys of other shards.
+        if not self._dataset.pruned:
             raise CommandError(_PRUNING)
+
         self.end(self._client_id)
         self._client_id, self._read_ms = client_id, now_ms
         self._keyspace = self._dataset.keyspace
 
     def check_owner(self, client_id: int) -> None:
+        """Raise CommandError unless this client has a backup in progress."""
         is_reloaded = self._dataset.keyspace is not self._keyspace
         if self._client_id == client_id and self._pieces is None and is_reloaded:
-            self._abort("the server has loaded its data again")  # Without the request.
+            # The reload has lost the request for a checkpoint.
+            self._abort("the server has loaded its data again")
         if self._client_id != client_id:
             raise CommandError(self._abort_error or _BACKUP_NOT_BEGUN)
 
     def prepare(self, client_id: int, now_ms: int) -> bool:
+        """Hold back other checkpoints. Return whether the snapshot could begin now."""
         self.check_owner(client_id)
         self._drop_snapshot()
         self._step, self._read_ms = _Step.PREPARING, now_ms
+
         checkpointer = self._checkpointer
         if checkpointer.failing:
             raise CommandError(save_failed(self._dataset.store.write_error()))
@@ -96,9 +103,11 @@ class Backups:
     ) -> int | None:
         """Begin the checkpoint if that is possible, and return until when the caller
         must pause writes. ``lift`` ends that pause early."""
-        self._dataset.committer.commit()  # First, as this may begin a checkpoint.
+        # Commit before the check below, as a commit may itself begin a checkpoint.
+        self._dataset.committer.commit()
         if client_id != self._client_id or not self._can_pause(now_ms):
             return None
+
         self._checkpointer.begin()
         self._checkpointer.on_end = self._open_snapshot
         self._dataset.tick_soon()
@@ -106,6 +115,7 @@ class Backups:
         return self.pause.begin(now_ms, lift)
 
     def resume(self, client_id: int, now_ms: int) -> bool:
+        """End the pause of writes. Return False if it had ended already."""
         self.check_owner(client_id)
         if has_lasted := self.pause.end(now_ms):
             self._step = _Step.RESUMED
@@ -117,6 +127,7 @@ class Backups:
         if self._step in (_Step.PREPARING, _Step.PAUSED):
             raise CommandError(_NOT_RESUMED)
         self._read_ms = now_ms
+
         if self._pieces is None:
             if self._step is _Step.RESUMED:
                 return None
@@ -128,14 +139,18 @@ class Backups:
                 self._pieces = self._begin_reading()
             except NoAnswer:  # The next checkpoint has begun already.
                 return None
+
         try:
             piece = next(self._pieces, b"")
         except Exception as failure:  # Any failure ends only the backup.
             self._fail(failure)
             raise CommandError(self._abort_error) from None
+
         if piece == b"":
             self.end(client_id)
-        elif piece:  # By now PostgreSQL keeps the snapshot too.
+        elif piece:
+            # Once a chunk has arrived, PostgreSQL keeps the snapshot too, so other
+            # checkpoints may run again.
             self._release_checkpoints()
         return piece
 
@@ -149,6 +164,7 @@ class Backups:
         """Abort a backup that is abandoned or costs too much disk space."""
         if now_ms - self._read_ms > _HOLD_MS:
             self._release_checkpoints()
+
         if self._pieces is None:
             return
         if now_ms - self._read_ms > _IDLE_TIMEOUT_MS:
@@ -176,9 +192,10 @@ class Backups:
             return
         try:
             pieces = self._begin_reading(state)
-            # The first step begins PostgreSQL's transaction.
+            # Take the first piece now: that begins PostgreSQL's transaction.
             self._pieces = chain([next(pieces)], pieces)
-        except Exception as failure:  # It must not reach the checkpointer.
+        except Exception as failure:
+            # The checkpointer calls this, and must not fail with the backup.
             self._fail(failure)
 
     def _drop_snapshot(self) -> None:

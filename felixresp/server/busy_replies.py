@@ -30,9 +30,10 @@ from felixresp.server.net.epoll import SocketTransport
 if TYPE_CHECKING:
     from felixresp.server.server import Server
 
-_REQUESTS_MAX: Final = 128  # For one client at a time.
+_REQUESTS_MAX: Final = 128  # Requests answered for one client in each round.
 _PROBE: Final = PROBE.split()
 _SENTINEL_COMMANDS: Final = sentinel_commands(COMMANDS)
+# The control requests of a router that may run during a script.
 _HARMLESS_ORDERS: Final = (ADOPT, DISCARD, ELSEWHERE, REPORT)  # Of a router.
 
 
@@ -43,6 +44,7 @@ def serve(server: Server, run: ScriptRun, caller: Client, *, is_busy: bool) -> N
             request = connection.request_out_of_turn()
             if request is None:
                 break
+
             if request[0] == connection.router_mark:
                 if request[1] not in _HARMLESS_ORDERS:
                     break
@@ -67,6 +69,7 @@ def _answer(
         answer: object = _refuse(connection, request, refusal.text)
     else:
         answer = server.dispatch(ctx, request)
+
     outcome = (
         answer if isinstance(answer, Outcome) else Outcome(cast(Reply, answer), ())
     )
@@ -74,6 +77,7 @@ def _answer(
         server.statistics.count_error(outcome.reply)
         server.statistics.find(request).rejected += ctx.not_run
     ctx.not_run = False
+
     if any(isinstance(effect, Shutdown) for effect in outcome.effects):
         run.killed = True
     else:
@@ -88,6 +92,7 @@ def _check(run: ScriptRun, connection: Connection, request: list[bytes]) -> None
     command = find(_SENTINEL_COMMANDS if at_sentinel else COMMANDS, request)
     if connection.unauthenticated and not command.no_auth:
         raise CommandError(NO_AUTH)
+
     is_allowed = Flags.ALLOW_BUSY in command.flags or request == _PROBE
     if command.name == b"shutdown":
         is_allowed = any(word.upper() in (b"NOSAVE", b"ABORT") for word in request)
@@ -96,7 +101,8 @@ def _check(run: ScriptRun, connection: Connection, request: list[bytes]) -> None
 
 
 def _refuse(connection: Connection, request: list[bytes], text: bytes) -> Error:
-    """A refusal fails the client's transaction, and that of EXEC ends it."""
+    """Return the error for a refused request. The refusal fails the client's
+    transaction, and a refused EXEC ends it."""
     connection.context.not_run = True
     if request[0].lower() == b"exec":
         end_multi(connection.context)
@@ -106,11 +112,14 @@ def _refuse(connection: Connection, request: list[bytes], text: bytes) -> Error:
 
 
 def _forget_closed(server: Server) -> None:
-    """Clients that came and went would otherwise fill maxclients and the descriptors.
-    The server's cached time is frozen during the script."""
+    """Forget the clients that have connected and left again during the script.
+
+    They would otherwise use up maxclients and the descriptors.
+    """
     for connection in server.connections():
         transport = connection.transport
         if (
+            # The server's cached time stands still during the script.
             connection.created_ms > server.now_ms
             and isinstance(transport, SocketTransport)
             and transport.is_closing()

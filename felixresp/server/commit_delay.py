@@ -20,10 +20,14 @@ _SLOW_S = 0.0015
 _STALL_S = 0.03  # Cap on a sample of commit time, to ignore disk stalls.
 _DELAY_SHARE = 0.3  # Longest delay, as a share of the mean commit time.
 _EWMA_WEIGHT = 0.1  # Weight of the newest sample in the mean commit time.
-_GAIN_MIN = 0.2  # Share of a batch's clients that a delay must bring in.
+# A delay has helped if this share of the batch's clients came during it.
+_GAIN_MIN = 0.2
 _COOLDOWN_COMMITS = 10  # Commits without delay after a delay that did not help.
-_PROMPT_RETURNS = 4  # In a row: a worker is prompt after its ack, not after its job.
-_DELAY_S_MAX = 0.03  # Commits take seconds while PostgreSQL is in trouble.
+# A client is waited for after this many prompt returns in a row. One is no proof: a
+# worker returns at once after its ack, but not after it got a job.
+_PROMPT_RETURNS = 4
+# A cap on the delay, as commits take seconds while PostgreSQL is in trouble.
+_DELAY_S_MAX = 0.03
 
 
 class CommitDelay:
@@ -31,7 +35,7 @@ class CommitDelay:
 
     def __init__(self) -> None:
         self._commit_s = 0.0  # Moving average.
-        # Clients answered that have not sent again.
+        # Clients that have been answered, and have not sent again.
         self._expected: set[object] = set()
         self._absent_max = 0  # Expected clients that need not be waited for.
         self._arrived = 0  # Clients waiting for the next commit.
@@ -49,6 +53,7 @@ class CommitDelay:
 
     def committed(self, took_s: float, *, waited: bool) -> None:
         self._commit_s += _EWMA_WEIGHT * (min(took_s, _STALL_S) - self._commit_s)
+
         timed_out = waited and not self.enough
         if (
             timed_out
@@ -57,6 +62,7 @@ class CommitDelay:
             self._cooldown = _COOLDOWN_COMMITS
         elif self._cooldown:
             self._cooldown -= 1
+
         self._expected.clear()
         self._arrived = 0
 
@@ -86,11 +92,14 @@ class Lockstep:
     def __init__(self) -> None:
         self.until_s = 0.0  # The end of the delay. A client back before it is prompt.
         self._last_commit_s = 0.0
-        self._answered: set[Output] = set()  # By the last commit, until they are back.
-        self._awaited: set[Output] = set()  # The prompt ones among those.
+        # Clients that the last commit answered, until they send again.
+        self._answered: set[Output] = set()
+        # The answered clients that are usually prompt.
+        self._awaited: set[Output] = set()
 
     def committed(self, since_s: float, now_s: float) -> None:
-        commit_s = min(now_s - since_s, self._last_commit_s)  # Ignores a single stall.
+        # The shorter of the last two commits counts, so a single stall is ignored.
+        commit_s = min(now_s - since_s, self._last_commit_s)
         self._last_commit_s = now_s - since_s
         delay_s = min(_DELAY_SHARE * commit_s, _DELAY_S_MAX)
         self.until_s = now_s + delay_s if commit_s > _SLOW_S else 0.0
@@ -110,6 +119,7 @@ class Lockstep:
         is_prompt = now_s < self.until_s and output in self._answered
         output.prompt_returns = output.prompt_returns + 1 if is_prompt else 0
         is_last = len(self._awaited) == 1 and output in self._awaited
+
         # A second arrival is not prompt: a pipeline that spans two commits cannot send
         # again after the first.
         self._answered.discard(output)

@@ -4,7 +4,7 @@ A Dataset opens and reopens the store, loads evicted data, saves checkpoints, pa
 changes to the committer, and expires claims and keys. It knows nothing about clients:
 the server sets callbacks on it, as on a store.
 
-A node that cannot be read is logged as an error and counted, and its entries are
+A stream node that cannot be read is logged as an error and counted, and its entries are
 removed from the stream, so that readers continue with the next ones. A client whose
 reply already announced those entries is disconnected.
 """
@@ -70,7 +70,8 @@ _EVICTION_SLICE: Final = 400  # Streams and groups examined per step.
 
 
 class _Undo:
-    """What outlasts the undoing of a script that began at ``began_ms``."""
+    """The state that is kept in memory while the data is loaded again, to undo a script
+    that began at ``began_ms``."""
 
     def __init__(self, keyspace: Keyspace, began_ms: int) -> None:
         self.began_ms = began_ms
@@ -100,45 +101,52 @@ class Dataset:
         self.on_changes: Callable[[list[Change]], None] = lambda _: None
         self.on_due: Callable[[], None] = lambda: None
         self.on_reopen: Callable[[bool], None] = lambda _: None
+
         self.store = store
         self._settings = settings
         self._clock = clock
         self._turn = turn
         self._fatal = fatal
         self._undo: _Undo | None = None
+
         self.keyspace, self.recovered = self._open(None)
         self.committer = Committer(store, settings, loop, turn, fatal)
         self.tick_due_ms = clock.now_ms()
         self.entries_lost = 0
         self._eviction_queue: list[Stream] = []  # Streams not yet examined.
+
         self.backups = Backups(self)
         self.save_requested = False  # A requested save is still running.
         # Time of the last checkpoint, or of the start.
         self.saved_s = clock.wall_ms() // 1000
         self._checkpoints = store.statistics.checkpoints
         store.on_failure = self._on_failure
+
         self._shard = shard
-        self._pruning: Pruning | None = None  # While there are keys of other shards.
-        self._pruning_seq = 0  # The last batch that drops some.
+        # Set while keys of other shards remain to be dropped.
+        self._pruning: Pruning | None = None
+        self._pruning_seq = 0  # The last batch that drops keys of other shards.
         if self._begin_pruning():
             self.take_changes(clock.now_ms())
 
     # --- opening and closing
 
     def _open(self, undo: _Undo | None) -> tuple[Keyspace, Recovered]:
-        """Recover the keyspace. Resuming it produces the first new changes."""
+        """Recover the keyspace from the store. Resuming it may make new changes."""
         keyspace = self._loaded_ahead() or new_keyspace(self._settings)
         keyspace.now_ms = self._clock.now_ms()
         keyspace.ledger.wall_ahead_ms = self._clock.wall_ahead_ms()
         keyspace.footprint.usable_bytes = usable_bytes()
+
         recovered = self.store.open(keyspace)
         keyspace.take()
         if undo is None:
             keyspace.resume(self._clock.now_ms(), crashed=not recovered.clean)
-        else:  # The journal has every claim.
+        else:  # Undoing a script is no crash: the journal has every claim.
             undo.limits.restore(keyspace.streams())
             keyspace.ledger.outages = undo.outages
             keyspace.resume(undo.began_ms, crashed=False)
+
         keyspace.ledger.caught_up_ms = 0
         return keyspace, recovered
 
@@ -148,6 +156,7 @@ class Dataset:
         shard, self._pruning, self._pruning_seq = self._shard, None, 0
         if shard is None:
             return False
+
         slots = self.store.slots if isinstance(self.store, SharedStore) else None
         if slots is None:  # A directory's map does not change while servers run.
             row = shard.map.by_id[shard.id]
@@ -156,11 +165,16 @@ class Dataset:
             shard.take_slots(slots.first, slots.last)
         if shard.alone or (slots is not None and slots.pruned):
             return False
+
         pruning = self._pruning = Pruning(self.keyspace, shard, self._clock)
         self.tick_due_ms = self._clock.now_ms()
-        # A directory has just been loaded, which takes longer than this.
+        # With a data directory, prune to the end at once: loading it has just taken
+        # longer than that will.
         is_done = pruning.run(None if slots is None else FIRST_SLICE_MS)
-        if pruning.dropped and not shard.narrowed:  # Only memory has changed.
+
+        # No split explains these keys. They were dropped only from memory so far, so
+        # refusing to start loses nothing.
+        if pruning.dropped and not shard.narrowed:
             msg = (
                 f"{self.store.place} has {pruning.dropped} keys of other shards, which"
                 " no split has left there; put this shard's own files back"
@@ -172,17 +186,20 @@ class Dataset:
         pruning, store = self._pruning, self.store
         if pruning is None or self.undoing:
             return
-        # Backpressure: every client's reply waits behind the slices in flight.
+
+        # Run the next slice only once the last is durable, as every client's reply
+        # waits behind the slices that are being committed.
         if self.committer.durable < min(self._pruning_seq, self.committer.submitted):
             return
         if not store.writable() and store.exhausted():
             return
+
         if self._note_pruning(pruning, pruning.run(SLICE_MS)):
             self.take_changes(now_ms)
             self.committer.commit()
 
     def _note_pruning(self, pruning: Pruning, is_done: bool) -> bool:
-        """After a slice; returns whether there are changes to take."""
+        """Note the end of a slice of pruning. Return whether it has made changes."""
         if is_done:
             self._pruning = None
             pruning.log()
@@ -202,8 +219,11 @@ class Dataset:
 
     @contextmanager
     def _reloading(self) -> Iterator[None]:
-        """End the server if any step of a reload fails. Its store is closed by then, or
-        its data is gone from memory, so it could serve nothing."""
+        """End the server if any step of a reload fails.
+
+        By then the store is closed, or the data is gone from memory, so the server
+        could serve nothing.
+        """
         try:
             yield
         except (NoAnswer, TakenOver) as reason:
@@ -226,8 +246,11 @@ class Dataset:
         self.on_due()
 
     def _free_data(self, keyspace: Keyspace) -> None:
-        """Empty a keyspace that is given up, so that memory never holds the data twice.
-        Clients and the store refer to it until the next one is loaded."""
+        """Empty the old keyspace, so that memory never holds the data twice.
+
+        Dropping it is not enough: clients and the store refer to it until the next one
+        is loaded.
+        """
         empty = new_keyspace(self._settings)
         empty.ledger.counts = keyspace.ledger.counts
         keyspace.databases, keyspace.ledger = empty.databases, empty.ledger
@@ -245,6 +268,8 @@ class Dataset:
 
     def close(self) -> None:
         """Commit and close the store."""
+        # Confirm the sent pops before the last commit. Otherwise the next start would
+        # put their elements back, and deliver them twice.
         self.committer.pop_grace.end_all()
         self.finish_undo()
         self.keyspace.ledger.group_log.flush_all()
@@ -271,17 +296,21 @@ class Dataset:
             self.log_notices()
         if not changes or keyspace.ledger.abandoned:
             return True
+
         if ahead_ms := keyspace.ledger.wall_ahead_ms:
             self.committer.add([shift_change(c, ahead_ms) for c in changes], now_ms)
         else:
             self.committer.add(changes, now_ms)
+        # The store failed in add(), and the keyspace was loaded again.
         if self.keyspace is not keyspace:
             return False
+
         if self.tick_due_ms == NEVER:
             self.tick_due_ms = now_ms + TICK_MS
         if not self._turn.running:
             keyspace.ledger.seal()
             self.on_due()
+
         foreign = keyspace.foreign
         self.on_changes(changes if foreign is None else foreign.screen(changes))
         return True
@@ -293,11 +322,13 @@ class Dataset:
 
     def end_turn(self, commits: bool) -> None:
         """Commit all changes of the turn together, unless the next turn is to join."""
-        # Seal full nodes while the disk writes.
+        # Start the write first, so that full stream nodes are sealed while the disk
+        # works.
         if self.keyspace.ledger.streams_to_seal:
             if commits:
                 self.committer.begin()
             self.keyspace.ledger.seal()
+
         if commits and self.committer.due:
             self.committer.end_turn()
         if self.store.saving:  # The commit may have started a checkpoint.
@@ -306,7 +337,7 @@ class Dataset:
     # --- time
 
     def follow_clock(self) -> None:
-        """If the system clock was set, store times by what it shows now."""
+        """If the system clock was set, store all times again by the new clock."""
         ledger, ahead_ms = self.keyspace.ledger, self._clock.wall_ahead_ms()
         if abs(ahead_ms - ledger.wall_ahead_ms) > JUMP_MS:
             now_ms = self._clock.now_ms()
@@ -315,6 +346,7 @@ class Dataset:
             ledger.wall_ahead_ms = ahead_ms
             for stream in self.keyspace.streams():
                 store_times_again(stream, now_ms)
+
             self.take_changes(now_ms)
 
     def run_due_timers(self, now_ms: int) -> None:
@@ -370,6 +402,7 @@ class Dataset:
             budget -= 1 + len(stream.groups)
             if self.keyspace.ledger.holds(stream):
                 batch.append(stream)
+
         self.store.evict_groups(batch, now_ms)
         return not queue
 
@@ -385,7 +418,8 @@ class Dataset:
         """Read a deferred part of a reply and release it, even on Unreadable."""
         try:
             if ahead := [node for node in part.read_ahead if not node.resident]:
-                with suppress(Corrupt, LaterRelease):  # Its own slice reports that.
+                # A damaged node is reported when its own part of the reply is read.
+                with suppress(Corrupt, LaterRelease):
                     self._read(part.value, ahead)
             if not part.node.resident:
                 self._read(part.value, [part.node])
@@ -409,6 +443,7 @@ class Dataset:
         node, key = damage.node, stream.key.decode("latin-1")
         line = str(damage)
         is_current = self.keyspace.is_current(stream)
+
         if isinstance(stream, ListValue):
             if is_current and (lost := lose_chunk(self.keyspace, stream, node)):
                 self.entries_lost += lost
@@ -420,6 +455,7 @@ class Dataset:
                 f"; {node.live} entries of {key!r} in database {stream.db},"
                 f" from {first.decode()} to {last.decode()}, are lost and skipped"
             )
+
         log_line(line, "error")
 
     # --- saving on request
@@ -433,27 +469,32 @@ class Dataset:
         self.save_requested = self.save_requested and self.store.saving
 
     def begin_save(self) -> None:
-        """BGSAVE"""
+        """Begin a checkpoint in the background, for BGSAVE."""
         self.committer.commit()
         self.store.checkpoint(wait=False)
         self.save_requested = True
         self.tick_soon()
 
     def save(self) -> Error | None:
-        """SAVE"""
-        self.committer.pop_grace.end_all()  # A reload or a stop may follow.
+        """Write a checkpoint and wait for it, for SAVE."""
+        # Confirm the sent pops first. A reload or a stop may follow, which would put
+        # their elements back, and deliver them twice.
+        self.committer.pop_grace.end_all()
         self.committer.commit()
         done = self.store.checkpoint(wait=True)
         self.note_checkpoints()
         return None if done else Error(save_failed(self.store.write_error()))
 
     def reload(self) -> Error | None:
-        """DEBUG RELOAD: like a clean stop and start. Watched keys that exist count as
-        modified."""
+        """Save and load the data as a clean stop and start do, for DEBUG RELOAD.
+
+        Watched keys that exist count as modified.
+        """
         self._store_last_state()
         failed = self.save()
         if failed or not self.store.writable():
             return failed or Error(save_failed(self.store.write_error()))
+
         # The checkpoint includes the batches still in flight to PostgreSQL.
         self.committer.note_durable(self.committer.submitted)
         with self._reloading():
@@ -485,7 +526,8 @@ class Dataset:
         self.committer.commit()
 
     def finish_undo(self) -> None:
-        if self.undoing:  # Unless the store has failed meanwhile, and was loaded again.
+        # False if the store has failed meanwhile, and so was loaded again already.
+        if self.undoing:
             with self._reloading():
                 self.store.discard()
                 self._load_again(self.keyspace, self._undo)

@@ -4,7 +4,7 @@ The caller of a jump is blocked while the server serves all earlier input, moves
 clock, and runs its timer until nothing is due. Other clients are served in between.
 
 A reset goes back in time, which no deadline expects. So it needs an empty server, and
-starts anew whatever holds a time.
+restarts everything that holds a time.
 """
 
 from __future__ import annotations
@@ -37,7 +37,8 @@ class DebugClock:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._has_warned = False
-        self._jumps: dict[asyncio.Task[None], int] = {}  # Running, with their ms.
+        # The running jumps, each with its length in ms.
+        self._jumps: dict[asyncio.Task[None], int] = {}
 
     def advance(self, ms: int, client_id: int) -> None:
         """Begin a jump, whose end unblocks the client. Raises CommandError."""
@@ -57,7 +58,8 @@ class DebugClock:
         server.unblock(client_id, error=False)
 
     async def _serve_earlier_input(self) -> None:
-        """An ack or a disconnect that a test has sent first must count first."""
+        """Serve the input that came before the jump, so that an ack or a disconnect
+        that a test has sent first takes effect first."""
         server, now_ms = self._server, self._server.clock.now_ms
         asked_ms = now_ms()
         while server.catch_up(now_ms()) < min(asked_ms, now_ms()):
@@ -69,13 +71,16 @@ class DebugClock:
         if not self._has_warned:
             self._has_warned = True
             log_line(_WARNING)
+
         server.read_clocks()
         server.timers.end_minute_before(server.now_ms + ms)
         server.clock.set_ahead(server.clock.ahead_ms + ms)
         server.outage_watch.restart(server.clock.now_ms())
         self._shift_connections(ms)
+
         server.read_clocks()
-        # First, so that no read gets a job that came due only after its timeout.
+        # Time out the blocked reads before other timers run, so that none gets a job
+        # that came due only after its timeout.
         server.timers.time_out_waits(server.now_ms)
 
     def reset(self) -> Error | None:
@@ -86,11 +91,13 @@ class DebugClock:
         ahead_ms = server.clock.ahead_ms
         if not ahead_ms:
             return None
+
         server.timers.time_out_waits(NEVER)
         server.clock.set_ahead(0)
         self._shift_connections(-ahead_ms)
         server.restart_timing()
         failure = server.dataset.reload()  # The keyspace's statistics hold times too.
+
         if server.pause is not None:
             end_pause(server)
         for connection in server.connections():
@@ -98,7 +105,7 @@ class DebugClock:
         return failure
 
     def _shift_connections(self, ms: int) -> None:
-        """Connections do not age in a jump, so that ``timeout`` closes none."""
+        """Keep connections from aging in a jump, so that ``timeout`` closes none."""
         for connection in self._server.connections():
             connection.created_ms += ms
             connection.active_ms += ms

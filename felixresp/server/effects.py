@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
     from felixresp.server.server import Server
 
+# Commands that a pause of writes holds, although they lack the WRITE flag.
 _LIKE_WRITES = frozenset(
     (b"eval", b"evalsha", b"fcall", b"pfcount", b"publish", b"spublish")
 )
@@ -84,14 +85,17 @@ def _complete(effect: After, server: Server, connection: Connection) -> Reply:
         case Commit():
             committer = server.dataset.committer
             committer.commit()
-            # PostgreSQL confirms later, and so does a full disk.
+            # The commit may not be durable yet: PostgreSQL confirms it later, and on a
+            # full disk it waits for room.
             connection.output.wait_for(committer.submitted)
         case TimedReply() as timed:
             return _reply_in_time(timed, server, connection)
         case Save():
             return server.dataset.save()
         case Reload():
-            server.unblocker.serve()  # Earlier changes of the same EXEC come first.
+            # Serve the readers that earlier commands of the same EXEC have woken,
+            # before the reload.
+            server.unblocker.serve()
             return server.dataset.reload()
         case ResetClock():
             return server.debug_clock.reset()
@@ -109,6 +113,7 @@ def _reply_in_time(timed: TimedReply, server: Server, connection: Connection) ->
     committer = server.dataset.committer
     if timed.commit:
         committer.commit()
+
     seq = max(committer.watermark, committer.submitted if timed.commit else 0)
     if seq <= committer.durable or connection.replies_to_skip or connection.closing:
         return None
@@ -170,7 +175,8 @@ class Pause:
         self, until_ms: int, *, everything: bool, for_backup: bool = False
     ) -> None:
         self.until_ms = until_ms
-        self.without_backup_ms = 0 if for_backup else until_ms  # Its end for others.
+        # When the pause would end if no backup were part of it.
+        self.without_backup_ms = 0 if for_backup else until_ms
         self.everything = everything
 
     def join(self, other: Pause | None) -> Pause:
@@ -203,7 +209,9 @@ def begin_pause(server: Server, pause: Pause) -> None:
 
 def _pause_for_backup(server: Server, connection: Connection) -> None:
     def lift() -> None:
-        if server.pause is not None:  # The timer ends it, after checking the lease.
+        # Only move the end of the pause. The timer ends it, after checking that this
+        # server is still the primary.
+        if server.pause is not None:
             server.pause.until_ms = server.pause.without_backup_ms
             server.timers.timer.touch()
 

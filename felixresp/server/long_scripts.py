@@ -26,7 +26,9 @@ from felixresp.system.systemd import notify_alive
 if TYPE_CHECKING:
     from felixresp.server.server import Server
 
-_LONG_MS: Final = 250  # Standbys up to 0.6.0 wait 500 ms for a link's greeting.
+# From this run time on, other clients are served. Standbys up to 0.6.0 wait only 500 ms
+# for a link's greeting.
+_LONG_MS: Final = 250
 _SERVE_MS: Final = 20
 _SCRIPT_SHARE: Final = 4  # The script gets this many times the other clients' time.
 _ALIVE_MS: Final = 250
@@ -37,26 +39,33 @@ class LongScripts:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._serve_at_ms = self._alive_at_ms = 0
-        self._logged_ns = 0  # When the script began that was logged last.
-        self._began_ms: int | None = None  # Of this turn's first long script.
+        self._logged_ns = 0  # The start of the script that was logged last.
+        self._began_ms: int | None = None  # When this turn's first long script began.
 
     def while_running(self, caller: Client, took_ms: int) -> None:
+        """Called by a running script: show signs of life, and answer other clients."""
         server = self._server
         now_ms = server.clock.now_ms()
-        if now_ms >= self._alive_at_ms:  # A script that gets here can be killed.
+        # Report the server as alive, since a script that calls back can still be
+        # killed.
+        if now_ms >= self._alive_at_ms:
             self._alive_at_ms = now_ms + _ALIVE_MS
             notify_alive()
             if isinstance(server.dataset.store, SharedStore):
                 server.dataset.store.keep_alive()
+
         run = server.scripting.running
         is_busy = 0 < server.settings.busy_reply_threshold <= took_ms
         if run is None or not (is_busy or took_ms >= _LONG_MS):
             return
+
         self._begin_outage(now_ms - took_ms)
         server.outage_watch.note_script(now_ms)
-        run.ctx.wall_us = server.clock.wall_us()  # For TIME only: no key expires.
+        # Advance the time only for TIME: no key expires during a script.
+        run.ctx.wall_us = server.clock.wall_us()
         if is_busy and run.began_ns != self._logged_ns:
             self._log(run, took_ms)
+
         if now_ms >= self._serve_at_ms:
             serve(server, run, caller, is_busy=is_busy)
             ended_ms = server.clock.now_ms()
@@ -73,7 +82,8 @@ class LongScripts:
     def _begin_outage(self, began_ms: int) -> None:
         if self._began_ms is None:
             self._began_ms = began_ms
-            self._server.turn.at_end(self._end_outage)  # No claim expires before that.
+            # The end of the turn is early enough, as no claim expires before it.
+            self._server.turn.at_end(self._end_outage)
 
     def _end_outage(self) -> None:
         assert self._began_ms is not None
@@ -81,7 +91,8 @@ class LongScripts:
         self._note_outage(began_ms)
 
     def _note_outage(self, began_ms: int) -> None:
-        """Neither a claim nor a client times out because nobody was served."""
+        """Excuse the time since ``began_ms``, in which nobody was served, so that
+        neither a claim nor a client times out because of it."""
         server = self._server
         now_ms = server.clock.now_ms()
         server.dataset.keyspace.ledger.outages.scripts.note(began_ms, now_ms)
@@ -94,6 +105,7 @@ class LongScripts:
         server = self._server
         log_line(f"{reason.decode().removeprefix('ERR ')}: the data is loaded again")
         earlier_pause = server.pause
+
         server.channels.outbox.clear()
         begin_pause(server, Pause(NEVER, everything=True))
         began_ms = server.now_ms if self._began_ms is None else self._began_ms
@@ -101,9 +113,13 @@ class LongScripts:
         asyncio.get_running_loop().call_soon(self._finish_undo, earlier_pause, began_ms)
 
     def _finish_undo(self, earlier_pause: Pause | None, began_ms: int) -> None:
+        """Reload the data once the earlier changes are durable, and resume clients."""
         server = self._server
         dataset, committer = server.dataset, server.dataset.committer
         if dataset.undoing:
+            # The reload keeps only what is durable. So first confirm the sent pops, or
+            # they would be delivered twice, and wait until all earlier changes are
+            # committed.
             committer.pop_grace.end_all()
             committer.commit()
             if committer.durable < committer.open_seq - 1:
@@ -111,10 +127,14 @@ class LongScripts:
                 loop = asyncio.get_running_loop()
                 loop.call_later(_POLL_S, self._finish_undo, earlier_pause, began_ms)
                 return
-            for connection in server.connections():  # These lead to the old data.
+
+            # Drop the connections' references to the old data.
+            for connection in server.connections():
                 connection.attachment, connection.last_claims = None, ()
             dataset.finish_undo()
             self._note_outage(began_ms)
-        # The timer ends the pause, once it has checked the lease.
+
+        # The timer ends the pause, after checking that this server is still the
+        # primary.
         server.pause = earlier_pause or Pause(server.clock.now_ms(), everything=True)
         server.timers.timer.touch()

@@ -1,6 +1,7 @@
 """The sockets at which a server or a node answers ``ping --live`` and ``--ready``.
 
-A thread reads them, so neither loading nor a pause, TLS or maxclients is in the way.
+A thread reads them, so they answer even while data loads or clients are paused, and
+regardless of TLS and maxclients.
 """
 
 from __future__ import annotations
@@ -18,20 +19,23 @@ from felixresp.protocol.probe import DATAGRAM_BYTES_MAX, encode_answer, probe_ad
 from felixresp.system.liveness import when_alive
 from felixresp.system.support import IS_LINUX
 
-Reply = Callable[[str], object]  # Takes why the server is not ready; empty if it is.
+# Its argument is why the server is not ready; empty if it is ready.
+Reply = Callable[[str], object]
 
 
 def answer_probes(
     addresses: Iterable[Any],
     answer: Callable[[Reply, Reply, str], object] | None = None,
 ) -> None:
-    """Until the process ends. ``addresses`` are those that clients connect to.
+    """Start a thread that answers probes until the process ends.
 
-    A node passes ``answer``. It gets one function for its reply, one to say what the
-    reply still waits for, and why the process itself is not ready.
+    ``addresses`` are those that clients connect to. A node passes ``answer``, which
+    gets a function that sends the reply, a function that says what the reply still
+    waits for, and the reason why the process itself is not ready.
     """
     if not IS_LINUX:
         return
+
     sockets, poller = {}, select.poll()
     for address in {probe_address(address) for address in addresses}:
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)

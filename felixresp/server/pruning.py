@@ -10,22 +10,25 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.log import log_line
 from felixresp.shard_map import DATABASE_SLOTS, OwnShard
 
-FIRST_SLICE_MS: Final = 100  # Before the shard listens: enough for a small one.
+# The slice before the shard listens: enough to prune a small shard completely.
+FIRST_SLICE_MS: Final = 100
 SLICE_MS: Final = 4
 
 
 class Pruning:
-    """From its creation on, no client sees a key outside the shard's slots."""
+    """Drops the keys outside the shard's slots. Clients see none of them meanwhile."""
 
     def __init__(self, keyspace: Keyspace, shard: OwnShard, clock: SystemClock) -> None:
         self._keyspace = keyspace
         self._shard = shard
         self._clock = clock
+
         self._flushed = 0
         for db, slot in enumerate(DATABASE_SLOTS):
             if db and not shard.has(slot):
                 self._flushed += keyspace.size(db)
                 keyspace.flush(db)
+
         self._foreign = ForeignKeys(keyspace, shard.first_slot, shard.last_slot)
         keyspace.hide(self._foreign)
 
@@ -34,7 +37,7 @@ class Pruning:
         return self._flushed + self._foreign.dropped
 
     def run(self, slice_ms: int | None) -> bool:
-        """Work for about that long, or with None to the end; True if all are gone."""
+        """Drop keys for about ``slice_ms``, or all with None; True if none is left."""
         began_ms = self._clock.now_ms()
         while self._foreign.step():
             if slice_ms is not None and self._clock.now_ms() - began_ms >= slice_ms:

@@ -53,6 +53,7 @@ class Pushes:
         """Queue what was published; it is sent at the end of the turn."""
         if not self._outbox:
             return
+
         messages = list(self._outbox)
         self._outbox.clear()
         for message in messages:
@@ -63,6 +64,7 @@ class Pushes:
                     self.to_other_shards(message.push)
                 if connection is None or connection.closing:
                     continue  # Avoid encoding the message for nothing.
+
                 resp = connection.resp
                 if resp not in encoded:
                     encoded[resp] = encode(message.push, resp)
@@ -94,12 +96,14 @@ def _lines(ctx: Context, request: Sequence[bytes]) -> Iterator[Simple]:
     client = ctx.client
     if ctx.unfinished is not None:
         return  # A long command is shown only when it begins.
+
     try:
         command = find(COMMANDS, request)
     except CommandError:
         return
     if Flags.ADMIN in command.flags or is_refused(ctx, command, request):
         return
+
     if client.queued is not None:
         if not command.immediate:
             return

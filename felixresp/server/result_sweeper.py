@@ -15,7 +15,10 @@ _LOG_MS: Final = 60_000
 
 
 class ResultSweeper:
-    """Writes make room for themselves. This does the rest, as after a lower limit."""
+    """Expires task results early, to stay within maxmemory.
+
+    Writes make room for themselves. This does the rest, as after the limit is lowered.
+    """
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -35,7 +38,7 @@ class ResultSweeper:
         return has_work(dataset.keyspace)
 
     def _log(self, total: int, now_ms: int) -> None:
-        if total < self._logged:  # CONFIG RESETSTAT
+        if total < self._logged:  # CONFIG RESETSTAT has reset the total.
             self._logged = 0
         if total > self._logged and now_ms >= self._next_log_ms:
             log_line(

@@ -13,11 +13,13 @@ if TYPE_CHECKING:
 
 
 class Scheduler:
-    """Runs one slice for each firing, so that clients are served in between."""
+    """Appends one slice of what is due each time the timer fires, so that clients are
+    served in between."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        # While more is due: the batch of the last slice, and when to look at it again.
+        # While more entries are due: the batch of the last slice, and when to try the
+        # next.
         self._seq = 0
         self._resume_ms = NEVER
 
@@ -43,11 +45,14 @@ class Scheduler:
         self._resume_ms = NEVER
         if server.pause or server.space.full or not is_due(keyspace, server.wall_ms):
             return
-        # Backpressure: every client's reply waits behind the slices in flight.
+
+        # Run the next slice only once the last is durable, as every client's reply
+        # waits behind the slices that are being committed.
         awaited_seq = max(committer.submitted, committer.watermark)
         if committer.durable < min(self._seq, awaited_seq):
             self._resume_ms = now_ms + 1
             return
+
         self._seq = 0
         try:
             if append_due(keyspace, server.wall_ms, dataset.load, find_zone):

@@ -28,9 +28,11 @@ if TYPE_CHECKING:
 
 _IDLE_CHECK_MS: Final = 1000
 _GC_CHECK_MS: Final = 250
+# The shortest and the longest slice of time for freeing deleted data.
 _FREEING_NS: Final = 1_000_000
 _FREEING_NS_MAX: Final = 20_000_000
-_FREED_PARTS: Final = 8  # Between two readings of the clock.
+# Items of the trash that are freed between two readings of the clock.
+_FREED_PARTS: Final = 8
 _EVICTION_MS: Final = 60_000  # Interval of the scan for unused groups.
 
 
@@ -46,7 +48,8 @@ class Timers:
     ) -> None:
         self._server = server
         self._fatal = fatal
-        self._freed_ns = 0  # When the last slice of the trash ended, if it left any.
+        # When the last slice of freeing ended; 0 if it emptied the trash.
+        self._freed_ns = 0
         self.restart(server.usage.started_ms)
         now_ms = server.clock.now_ms
         self.timer = Timer(loop, turn, now_ms, self.soonest_ms, self._on_timer)
@@ -57,6 +60,7 @@ class Timers:
         self._idle_check_ms = self._gc_check_ms = self._maintenance_ms = now_ms
         self._eviction_ms = now_ms + _EVICTION_MS
         self._sample_ms = next_minute(now_ms)
+
         self._rate_sampler = RateSampler()
         self._scheduler = Scheduler(server)
         self._results = ResultSweeper(server)
@@ -72,8 +76,10 @@ class Timers:
         return self.soonest_ms() <= self._server.now_ms or self._scheduler.is_behind
 
     def end_minute_before(self, later_ms: int) -> None:
-        """Before a jump to that time, count the current minute's jobs for this minute.
-        The timer would count them for the last minute of the jump."""
+        """Close this minute's statistics before the clock jumps to ``later_ms``.
+
+        The timer would count this minute's jobs for the last minute of the jump.
+        """
         end_ms, ledger = self._sample_ms, self._server.dataset.keyspace.ledger
         while self._sample_ms == end_ms <= later_ms:
             self._sample_ms = self._rate_sampler.run(ledger, end_ms)
@@ -89,21 +95,27 @@ class Timers:
             raise
 
     def _run_due(self) -> None:
+        """Run all work that is due, unless this server may no longer be the primary."""
         server = self._server
         if server.primary_lease is not None and server.primary_lease.in_doubt():
             return
+
         server.read_clocks()
         now_ms, dataset = server.now_ms, server.dataset
         # Submit the changes from startup before a checkpoint can begin.
         dataset.take_changes(now_ms)
+
         next_timeout_ms = self._next_timeout_ms()
         if next_timeout_ms <= now_ms:
-            # An earlier result may be from before DEBUG ADVANCE RESET.
+            # Serve earlier input first, or a claim could expire although its ack
+            # arrived in time. The min() is for a result from before DEBUG ADVANCE RESET
+            # moved the clock back.
             caught_up_ms = min(server.catch_up(now_ms), now_ms)
             if (
                 next_timeout_ms <= caught_up_ms
-            ):  # Otherwise the timer fires again at once.
+            ):  # Otherwise input is still waiting, and the timer fires again at once.
                 self._expire(caught_up_ms)
+
         lazy_due_ms = dataset.committer.lazy_due_ms
         if lazy_due_ms is not None and lazy_due_ms <= now_ms:
             dataset.committer.commit()
@@ -111,30 +123,40 @@ class Timers:
             dataset.tick(now_ms)
             server.check_disk_space()
         dataset.note_checkpoints()
+
         self._empty_trash()
-        if self._gc_check_ms <= now_ms:  # An idle server is not woken for it.
+        # The timer is not set for this, so an idle server is not woken.
+        if self._gc_check_ms <= now_ms:
             self._gc_check_ms = now_ms + _GC_CHECK_MS
             collect_if_overdue()
+
         dataset.backups.enforce_limits(now_ms)
         if server.pause and server.pause.until_ms <= now_ms:
             end_pause(server)
+
         if self._eviction_ms <= now_ms and dataset.evict_groups(now_ms):
             self._eviction_ms = now_ms + _EVICTION_MS
         if self._sample_ms <= now_ms:
             ledger = dataset.keyspace.ledger
             self._sample_ms = self._rate_sampler.run(ledger, now_ms)
+
         self._maintenance_ms = min(
             self._eviction_ms, self._sample_ms, server.outage_watch.due_ms
         )
         if not dataset.store.saving:
             self._maintenance_ms = min(self._maintenance_ms, self._heap.check(now_ms))
+
         self._flush_group_log(now_ms)
         if server.settings.maxmemory and self._results.run():
             self._maintenance_ms = now_ms
         self._scheduler.run()
 
     def _flush_group_log(self, now_ms: int) -> None:
-        """It needs no deadline: the outage watch has the timer fire every second."""
+        """Write the groups' log lines that are due.
+
+        This needs no deadline of its own: the outage watch has the timer fire every
+        second.
+        """
         dataset = self._server.dataset
         if not dataset.keyspace.ledger.group_log.flush(now_ms):
             self._maintenance_ms = now_ms
@@ -167,13 +189,14 @@ class Timers:
             dataset.keyspace.ledger.writes_are_barred = is_barred
             dataset.run_due_timers(now_ms)
             server.unblocker.serve()
+
         server.unblocker.serve_claims(now_ms)
         self.time_out_waits(now_ms)
         if server.settings.timeout and self._idle_check_ms <= now_ms:
             self._close_idle(now_ms)
 
     def time_out_waits(self, now_ms: int) -> None:
-        """End the blocked calls whose timeout is over by then."""
+        """End the blocked calls whose timeout is over by ``now_ms``."""
         while waiter := self._server.waiters.pop_due(now_ms):
             waiter.connection.reply(waiter.timeout)
             waiter.connection.resume()
@@ -184,21 +207,25 @@ class Timers:
         server = self._server
         if server.primary_lease is not None and server.primary_lease.recheck_ms:
             return server.primary_lease.recheck_ms
+
         dataset, waiters = server.dataset, server.waiters
         keyspace = dataset.keyspace
         if keyspace.ledger.maintenance.trash:
             return 0
+
         soonest_ms = min(self._maintenance_ms, dataset.tick_due_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.deadlines.soonest_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.sweeps.soonest_ms)
         soonest_ms = min(soonest_ms, waiters.deadlines.soonest_ms)
         soonest_ms = min(soonest_ms, waiters.claims_due.soonest_ms)
+
         expiry_ms = keyspace.next_expiry_ms()
         # Key expiries are in wall-clock time.
         if expiry_ms != NEVER and server.active_expiry and server.pause is None:
             soonest_ms = min(soonest_ms, expiry_ms - server.wall_ms + server.now_ms)
         if keyspace.ledger.due_queues.soonest_ms() != NEVER:
             soonest_ms = min(soonest_ms, self._scheduler.soonest_ms())
+
         lazy_due_ms = dataset.committer.lazy_due_ms
         if lazy_due_ms is not None:
             soonest_ms = min(soonest_ms, lazy_due_ms)
@@ -210,7 +237,10 @@ class Timers:
 
     def _next_timeout_ms(self) -> int:
         """The earliest time at which a claim, a wait or an idle client may time out.
-        The process may have stalled past it, so pending input must be served first."""
+
+        The process may have stalled past that time, so pending input must be served
+        before anything times out.
+        """
         ledger, waiters = self._server.dataset.keyspace.ledger, self._server.waiters
         return min(
             ledger.deadlines.soonest_ms,
@@ -246,6 +276,7 @@ class Timer:
         self._now_ms = now_ms
         self._next_ms = next_ms
         self._fire = fire
+
         self.due_ms = NEVER
         self._cancelled = False
         self._handle: asyncio.Handle | None = None
@@ -265,6 +296,7 @@ class Timer:
         due_ms = self._next_ms()
         if self._cancelled or self.due_ms <= due_ms:
             return
+
         if self._handle is not None:
             self._handle.cancel()
         self.due_ms = due_ms
@@ -275,7 +307,9 @@ class Timer:
         if self._handle is not None:
             self._handle.cancel()
             self._handle = None
-        self.due_ms = 0  # Turns run by the callback need not reschedule.
+        # With a due time of 0, turns that the callback runs do not reschedule the
+        # timer.
+        self.due_ms = 0
         try:
             self._fire()
         finally:

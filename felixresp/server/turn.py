@@ -19,7 +19,9 @@ class Turn:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._at_end: dict[Callable[[], None], None] = {}
-        self.unsent: list[Output] = []  # Outputs with replies that may need no commit.
+        # Outputs whose replies are to be sent by the end of the turn, before its
+        # commit.
+        self.unsent: list[Output] = []
         self.running = False
         self.count = 0  # Turns since the last CONFIG RESETSTAT.
         self.alone = False  # The turn has one command, which has changed nothing yet.
