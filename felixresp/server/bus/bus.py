@@ -49,7 +49,7 @@ _DRAIN_S: Final = 0.2  # How long a stopping shard waits to send its last messag
 _RECHECK_S: Final = 0.05
 
 
-class _Held:
+class _HeldMessages:
     """A stand-in transport that makes messages wait for their commit, as replies do.
 
     An Output holds one byte for each message, and writes that byte here once the commit
@@ -82,7 +82,7 @@ class Bus:
         self._links: dict[int, PeerLink] = {}
         self._answered = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._held = _Held(self._release)
+        self._held = _HeldMessages(self._release)
         dataset = server.dataset
         self._loses_settings = not isinstance(dataset.store, SharedStore)
 
@@ -106,7 +106,7 @@ class Bus:
         self._follow_map()
 
         links, loses_settings = self._links.values(), self._loses_settings
-        await self._until(
+        await self._wait_until(
             lambda: (
                 any(link.users_version is not None for link in links)
                 or all(
@@ -119,7 +119,7 @@ class Bus:
 
     async def stop(self) -> None:
         links = self._links.values()
-        await self._until(lambda: all(link.is_drained for link in links), _DRAIN_S)
+        await self._wait_until(lambda: all(link.is_drained for link in links), _DRAIN_S)
 
         self._shard.on_map.remove(self._follow_map)
         for link in links:
@@ -163,14 +163,16 @@ class Bus:
         wanted = any(link.wants_events for link in self._links.values())
         self._server.channels.other_shards_want_events = wanted
 
-    async def _until(self, holds: Callable[[], bool], timeout_s: float) -> None:
+    async def _wait_until(
+        self, condition: Callable[[], bool], timeout_s: float
+    ) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                while not holds():
+                while not condition():
                     self._answered.clear()
                     await self._answered.wait()
 
-    def _keep(self, task: asyncio.Task[None]) -> None:
+    def _track_task(self, task: asyncio.Task[None]) -> None:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -209,7 +211,7 @@ class Bus:
         A shard that does not answer is not waited for: it sends them by default when it
         starts.
         """
-        links, go_on = self._links.values(), connection.output.put_later()
+        links, release_replies = self._links.values(), connection.output.put_later()
 
         def all_send() -> bool:
             return all(
@@ -222,15 +224,15 @@ class Bus:
         async def wait() -> None:
             for link in links:
                 link.wake()
-            await self._until(all_send, _EVENTS_S)
-            go_on(b"")
+            await self._wait_until(all_send, _EVENTS_S)
+            release_replies(b"")
 
-        self._keep(asyncio.create_task(wait()))
+        self._track_task(asyncio.create_task(wait()))
 
     def confirm_users(self, connection: Connection, reply: Reply) -> None:
         """Send ``reply`` once all shards have this shard's users, or else an error."""
         send, resp = connection.output.put_later(), connection.resp
-        self._keep(asyncio.create_task(self._confirm(send, reply, resp)))
+        self._track_task(asyncio.create_task(self._confirm(send, reply, resp)))
 
     async def _confirm(
         self, send: Callable[[bytes], None], reply: Reply, resp: int
@@ -244,7 +246,7 @@ class Bus:
         for link in self._links.values():
             link.wake()
 
-        await self._until(lambda: not behind(), _CONFIRM_S)
+        await self._wait_until(lambda: not behind(), _CONFIRM_S)
         if behind():
             reply = Error(_users_not_confirmed(name_shards(behind())))
         send(encode(reply, resp))
@@ -255,7 +257,7 @@ class Bus:
         """Take over another shard's connection, which is no client. The caller feeds
         its input to the returned reader."""
         reader = asyncio.StreamReader()
-        self._keep(asyncio.create_task(self._receive(reader, connection)))
+        self._track_task(asyncio.create_task(self._receive(reader, connection)))
         return reader
 
     async def _receive(

@@ -81,9 +81,9 @@ class PeerLink:
         self._is_sending = False
         self._wake: asyncio.Future[None] = self._loop.create_future()
 
-        self._heard_s = self._loop.time()
+        self._last_answer_s = self._loop.time()
         # When the first unanswered frame or attempt to connect began.
-        self._asked_s: float | None = None
+        self._waiting_since_s: float | None = None
         self._is_down = False
         self._log_overflow_s = 0.0
         self._task: asyncio.Task[None] | None = None
@@ -95,15 +95,19 @@ class PeerLink:
     @property
     def silent_s(self) -> float:
         """How long this shard has been waiting for the other's answer."""
-        return 0.0 if self._asked_s is None else self._loop.time() - self._asked_s
+        return (
+            0.0
+            if self._waiting_since_s is None
+            else self._loop.time() - self._waiting_since_s
+        )
 
     @property
     def is_down(self) -> bool:
         return self.silent_s >= _DOWN_S
 
     def _expect_answer(self) -> None:
-        if self._asked_s is None:
-            self._asked_s = self._loop.time()
+        if self._waiting_since_s is None:
+            self._waiting_since_s = self._loop.time()
 
     def follow(self, address: tuple[str, int] | None, *, is_local: bool) -> None:
         """Connect to the primary at ``address``, or with None wait for an address.
@@ -156,7 +160,7 @@ class PeerLink:
             self.users_version, self.has_failed = None, True
             self._on_answer(None)
 
-            if not self._is_down and self._loop.time() > self._heard_s + _DOWN_S:
+            if not self._is_down and self._loop.time() > self._last_answer_s + _DOWN_S:
                 self._is_down, self._waiting_bytes = True, 0
                 self._waiting.clear()
                 log_line(
@@ -204,7 +208,7 @@ class PeerLink:
                 answer.result()
                 raise ConnectionResetError
 
-            messages, by_slot = self._batch()
+            messages, by_slot = self._pop_messages()
             sent = self._users.frame_for(self.users_version, messages)
             self._expect_answer()
             self._is_sending = True
@@ -221,20 +225,20 @@ class PeerLink:
             self.wake()
         self.sends_events = sent.wants_events
         self._users.take(frame)
-        self.users_version, self._heard_s = frame.users_version, self._loop.time()
-        self._asked_s = None
+        self.users_version, self._last_answer_s = frame.users_version, self._loop.time()
+        self._waiting_since_s = None
         self._on_answer(frame)
 
         if self._is_down:
             self._is_down = False
             log_line(f"shard {self._id} answers again", "info")
 
-    def _batch(self) -> tuple[list[bytes], list[bytes]]:
+    def _pop_messages(self) -> tuple[list[bytes], list[bytes]]:
         """Pop one frame's messages: those of plain channels, and of shard channels."""
         words: list[bytes] = []
         by_slot: list[bytes] = []
-        left_bytes = self._waiting_bytes - _FRAME_BYTES
-        while self._waiting and self._waiting_bytes > left_bytes:
+        stop_at_bytes = self._waiting_bytes - _FRAME_BYTES
+        while self._waiting and self._waiting_bytes > stop_at_bytes:
             message = self._waiting.popleft()
             self._waiting_bytes -= size_bytes(message)
             (by_slot if is_by_slot(message) else words).extend(message[:2])
