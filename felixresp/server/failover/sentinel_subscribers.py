@@ -37,10 +37,10 @@ class SentinelSubscribers:
         self._unread = b""  # The start of an incomplete reply.
         self._gave_up = False
         # The RESP version of each subscription, by kind (b"p" for a pattern) and name.
-        self._protocols: dict[tuple[bytes, bytes], int] = {}
+        self._resp_versions: dict[tuple[bytes, bytes], int] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._protocols) and not self._unread
+        return bool(self._resp_versions) and not self._unread
 
     def read(self, replies: bytes) -> None:
         """Scan replies for confirmations. Gives up on a very long reply, which no
@@ -57,7 +57,7 @@ class SentinelSubscribers:
 
         if len(self._unread) > _UNREAD_BYTES_MAX:
             self._gave_up, self._unread = True, b""
-            self._protocols.clear()
+            self._resp_versions.clear()
 
     def switch_master(self, old: tuple[str, int], new: tuple[str, int]) -> bytes:
         """The +switch-master messages that Sentinel would send to this client."""
@@ -65,16 +65,16 @@ class SentinelSubscribers:
         message = SWITCH_CHANNEL, " ".join(map(str, fields)).encode()
         return b"".join(
             encode(Push((kind + b"message", *([name] if kind else []), *message)), resp)
-            for (kind, name), resp in self._protocols.items()
+            for (kind, name), resp in self._resp_versions.items()
         )
 
     def _note_confirmation(
         self, mark: bytes, kind: bytes, unsubscribed: bytes, name: bytes
     ) -> None:
         if unsubscribed:
-            self._protocols.pop((kind, name), None)
+            self._resp_versions.pop((kind, name), None)
         elif matches(name, SWITCH_CHANNEL) if kind else name == SWITCH_CHANNEL:
-            self._protocols[kind, name] = 3 if mark == b">" else 2
+            self._resp_versions[kind, name] = 3 if mark == b">" else 2
 
 
 def _end_of_reply(data: bytes, at: int) -> int:
