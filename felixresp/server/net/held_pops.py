@@ -48,7 +48,7 @@ class HeldPops:
     async def before_stop(self) -> None:
         """Return once the server may close all connections."""
         self.for_all = True
-        await self._hold(self._server.connections())
+        await self._hold_and_wait(self._server.connections())
 
     def before_standby_stops(self, standby: str, go_on: Callable[[], object]) -> None:
         """Call ``go_on`` once the standby may close its connections."""
@@ -60,7 +60,7 @@ class HeldPops:
         self, standby: str, go_on: Callable[[], object]
     ) -> None:
         self.standbys.add(standby)
-        await self._hold(self._proxied_by(standby))
+        await self._hold_and_wait(self._proxied_by(standby))
         go_on()
         await asyncio.sleep(_STANDBY_EXIT_S)
         self.standbys.discard(standby)
@@ -70,7 +70,7 @@ class HeldPops:
     def _proxied_by(self, standby: str) -> list[Connection]:
         return [each for each in self._server.connections() if each.relayed == standby]
 
-    async def _hold(self, connections: Sequence[Connection]) -> None:
+    async def _hold_and_wait(self, connections: Sequence[Connection]) -> None:
         server = self._server
         for connection in connections:
             connection.hold_pops()

@@ -33,7 +33,7 @@ class RelayedConnection(Connection):
         super().__init__(server)
         self._mark = make_mark(secret)
         # Input buffered until the client is identified; None after that.
-        self._first: bytes | None = b""
+        self._unidentified: bytes | None = b""
         self._to_bus: StreamReader | None = None
         # Set for a shard's Unix socket. That bypasses TLS, so the peer must send the
         # secret.
@@ -48,14 +48,14 @@ class RelayedConnection(Connection):
                 self.kill()
 
     def data_received(self, data: bytes, began_ns: int = 0) -> None:
-        if self._first is not None:
+        if self._unidentified is not None:
             if self._to_bus is not None:
                 self._to_bus.feed_data(data)
                 return
-            requests = self._identify(self._first + data)
+            requests = self._identify(self._unidentified + data)
             if requests is None:
                 return
-            self._first, data, began_ns = None, requests, 0
+            self._unidentified, data, began_ns = None, requests, 0
             self.enforce_protected_mode()
             if not data:
                 return
@@ -75,7 +75,7 @@ class RelayedConnection(Connection):
 
         line, end, rest = data.partition(b"\r\n")
         if not end and len(data) < PREAMBLE_BYTES_MAX:
-            self._first = data
+            self._unidentified = data
             return None
 
         words, server = line[len(self._mark) :].split(b" "), self._server
@@ -128,7 +128,7 @@ class RelayedConnection(Connection):
             self.kill()
             return
 
-        self._first = None
+        self._unidentified = None
         self.address, self.local_address = address, here
         self.port_kind = PortKind.PLAIN
         self.choose_path()
@@ -147,7 +147,7 @@ class RelayedConnection(Connection):
 
     def enforce_protected_mode(self) -> None:
         """Enforce protected-mode only once the real client address is known."""
-        if self._first is None:
+        if self._unidentified is None:
             super().enforce_protected_mode()
 
     def _apply_preamble(

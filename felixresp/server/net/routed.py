@@ -40,7 +40,7 @@ def run_control_request(
             link.queued = []
             link.replies_to_skip = link.replies_to_skip or int(request[2])
         case router_link.GIVE_BACK:
-            server.answer(link, int(_give_back(server, link)), ())
+            server.answer(link, int(_undo_deliveries(server, link)), ())
         case router_link.ELSEWHERE:
             link.shard_channels_elsewhere = int(request[2])
         case _:
@@ -83,7 +83,7 @@ def report(server: Server, link: Connection) -> bytes:
     ).encode()
 
 
-def _give_back(server: Server, link: Connection) -> bool:
+def _undo_deliveries(server: Server, link: Connection) -> bool:
     """Undo all deliveries of the last reply, or none; return whether they were undone.
 
     Only claims of a group whose mode has leases can be undone.
