@@ -69,7 +69,7 @@ class PolledHandshakes:
         self._admit = admit
         self._timeout_s = timeout_s
         self._pending: list[_Handshake] = []
-        self._is_timed = False
+        self._has_timer = False
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -79,9 +79,9 @@ class PolledHandshakes:
         self._pending.append(_Handshake(sock, tls, seconds() + self._timeout_s))
 
     def advance(self) -> None:
-        self._pending = [each for each in self._pending if self._goes_on(each)]
-        if self._pending and not self._is_timed:
-            self._is_timed = True
+        self._pending = [each for each in self._pending if self._advance_one(each)]
+        if self._pending and not self._has_timer:
+            self._has_timer = True
             asyncio.get_running_loop().call_later(_POLL_S, self._on_timer)
 
     def close(self) -> None:
@@ -89,10 +89,10 @@ class PolledHandshakes:
             self._pending.pop().sock.close()
 
     def _on_timer(self) -> None:
-        self._is_timed = False
+        self._has_timer = False
         self.advance()
 
-    def _goes_on(self, handshake: _Handshake) -> bool:
+    def _advance_one(self, handshake: _Handshake) -> bool:
         with suppress(OSError):
             if handshake.advance():
                 self._admit(handshake.sock, handshake.tls)
