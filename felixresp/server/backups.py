@@ -57,16 +57,16 @@ class Backups:
         self._dataset = dataset
         self._step = _Step.STARTED
         self._client_id = 0  # The client that is making a backup; 0 for none.
-        self._pieces: Iterator[bytes | None] | None = None
+        self._chunks: Iterator[bytes | None] | None = None
         self._keyspace: object = None  # The keyspace whose checkpoint was requested.
         self._resources = ExitStack()
-        self._read_ms = self._size_bytes = 0
+        self._last_request_ms = self._size_bytes = 0
         self._abort_error = b""  # Why the last backup was aborted.
 
     def begin(self, client_id: int, now_ms: int) -> None:
         """Start a backup. The caller then starts the checkpoint that ``read``
         returns."""
-        abandoned = now_ms - self._read_ms > _IDLE_TIMEOUT_MS
+        abandoned = now_ms - self._last_request_ms > _IDLE_TIMEOUT_MS
         if self._client_id not in (0, client_id) and not abandoned:
             raise CommandError(_BACKUP_RUNNING)
         # A restore would refuse a file that still has keys of other shards.
@@ -74,13 +74,13 @@ class Backups:
             raise CommandError(_PRUNING)
 
         self.end(self._client_id)
-        self._client_id, self._read_ms = client_id, now_ms
+        self._client_id, self._last_request_ms = client_id, now_ms
         self._keyspace = self._dataset.keyspace
 
     def check_owner(self, client_id: int) -> None:
         """Raise CommandError unless this client has a backup in progress."""
         is_reloaded = self._dataset.keyspace is not self._keyspace
-        if self._client_id == client_id and self._pieces is None and is_reloaded:
+        if self._client_id == client_id and self._chunks is None and is_reloaded:
             # The reload has lost the request for a checkpoint.
             self._abort("the server has loaded its data again")
         if self._client_id != client_id:
@@ -90,7 +90,7 @@ class Backups:
         """Hold back other checkpoints. Return whether the snapshot could begin now."""
         self.check_owner(client_id)
         self._drop_snapshot()
-        self._step, self._read_ms = _Step.PREPARING, now_ms
+        self._step, self._last_request_ms = _Step.PREPARING, now_ms
 
         checkpointer = self._checkpointer
         if checkpointer.failing:
@@ -126,9 +126,9 @@ class Backups:
         self.check_owner(client_id)
         if self._step in (_Step.PREPARING, _Step.PAUSED):
             raise CommandError(_NOT_RESUMED)
-        self._read_ms = now_ms
+        self._last_request_ms = now_ms
 
-        if self._pieces is None:
+        if self._chunks is None:
             if self._step is _Step.RESUMED:
                 return None
             if self._dataset.save_requested:
@@ -136,23 +136,23 @@ class Backups:
                     raise CommandError(save_failed(error))
                 return None
             try:
-                self._pieces = self._begin_reading()
+                self._chunks = self._begin_reading()
             except NoAnswer:  # The next checkpoint has begun already.
                 return None
 
         try:
-            piece = next(self._pieces, b"")
+            chunk = next(self._chunks, b"")
         except Exception as failure:  # Any failure ends only the backup.
             self._fail(failure)
             raise CommandError(self._abort_error) from None
 
-        if piece == b"":
+        if chunk == b"":
             self.end(client_id)
-        elif piece:
+        elif chunk:
             # Once a chunk has arrived, PostgreSQL keeps the snapshot too, so other
             # checkpoints may run again.
             self._release_checkpoints()
-        return piece
+        return chunk
 
     def end(self, client_id: int) -> None:
         """End the client's backup, if it has one."""
@@ -162,12 +162,12 @@ class Backups:
 
     def enforce_limits(self, now_ms: int) -> None:
         """Abort a backup that is abandoned or costs too much disk space."""
-        if now_ms - self._read_ms > _HOLD_MS:
+        if now_ms - self._last_request_ms > _HOLD_MS:
             self._release_checkpoints()
 
-        if self._pieces is None:
+        if self._chunks is None:
             return
-        if now_ms - self._read_ms > _IDLE_TIMEOUT_MS:
+        if now_ms - self._last_request_ms > _IDLE_TIMEOUT_MS:
             self._abort("nobody read it for a minute")
         elif self._stored_bytes() > 2 * self._size_bytes + _GROWTH_BYTES:
             self._abort("the database has grown too much meanwhile")
@@ -191,9 +191,9 @@ class Backups:
             self._abort("its checkpoint could not be written")
             return
         try:
-            pieces = self._begin_reading(state)
+            chunks = self._begin_reading(state)
             # Take the first piece now: that begins PostgreSQL's transaction.
-            self._pieces = chain([next(pieces)], pieces)
+            self._chunks = chain([next(chunks)], chunks)
         except Exception as failure:
             # The checkpointer calls this, and must not fail with the backup.
             self._fail(failure)
@@ -203,7 +203,7 @@ class Backups:
             self._checkpointer.on_end = None
         self._release_checkpoints()
         self.pause.cancel()
-        self._pieces = None
+        self._chunks = None
         self._resources.close()
 
     def _release_checkpoints(self) -> None:

@@ -69,7 +69,7 @@ _BUSY_TICK_MS: Final = 100  # Tick interval while changes are uncommitted.
 _EVICTION_SLICE: Final = 400  # Streams and groups examined per step.
 
 
-class _Undo:
+class _UndoState:
     """The state that is kept in memory while the data is loaded again, to undo a script
     that began at ``began_ms``."""
 
@@ -107,7 +107,7 @@ class Dataset:
         self._clock = clock
         self._turn = turn
         self._fatal = fatal
-        self._undo: _Undo | None = None
+        self._undo: _UndoState | None = None
 
         self.keyspace, self.recovered = self._open(None)
         self.committer = Committer(store, settings, loop, turn, fatal)
@@ -131,7 +131,7 @@ class Dataset:
 
     # --- opening and closing
 
-    def _open(self, undo: _Undo | None) -> tuple[Keyspace, Recovered]:
+    def _open(self, undo: _UndoState | None) -> tuple[Keyspace, Recovered]:
         """Recover the keyspace from the store. Resuming it may make new changes."""
         keyspace = self._loaded_ahead() or new_keyspace(self._settings)
         keyspace.now_ms = self._clock.now_ms()
@@ -234,7 +234,7 @@ class Dataset:
             self._fatal(f"the store cannot be opened again: {failure}")
             raise
 
-    def _reopen(self, undo: _Undo | None = None) -> None:
+    def _reopen(self, undo: _UndoState | None = None) -> None:
         """Replace the keyspace in memory with the store's state."""
         self.committer.abandon()
         before, self._undo, self._eviction_queue = self.keyspace, None, []
@@ -503,7 +503,7 @@ class Dataset:
             self._load_again(before)
         return None
 
-    def _load_again(self, before: Keyspace, undo: _Undo | None = None) -> None:
+    def _load_again(self, before: Keyspace, undo: _UndoState | None = None) -> None:
         self._reopen(undo)
         self.note_checkpoints()
         self.keyspace.watches = before.watches
@@ -519,7 +519,7 @@ class Dataset:
 
     def begin_undo(self, began_ms: int) -> None:
         """Discard the current command's changes, and commit the earlier ones."""
-        self._undo = _Undo(self.keyspace, began_ms)
+        self._undo = _UndoState(self.keyspace, began_ms)
         ledger = self.keyspace.ledger
         ledger.abandoned = True
         ledger.changes, ledger.unsent_deliveries = [], []

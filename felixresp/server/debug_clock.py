@@ -52,7 +52,7 @@ class DebugClock:
         server = self._server
         await self._serve_earlier_input()
         if not server.stopped.is_set():
-            self._move(ms)
+            self._move_clock(ms)
         while not server.stopped.is_set() and server.timers.run_now():
             await asyncio.sleep(0)
         server.unblock(client_id, error=False)
@@ -66,7 +66,7 @@ class DebugClock:
             await asyncio.sleep(0)
         await asyncio.sleep(0)  # A closed connection is forgotten by a callback.
 
-    def _move(self, ms: int) -> None:
+    def _move_clock(self, ms: int) -> None:
         server = self._server
         if not self._has_warned:
             self._has_warned = True

@@ -69,7 +69,7 @@ def reply_after(
     for effect in outcome.effects:
         if isinstance(effect, After):
             began_ns = server.clock.ns()
-            reply = _complete(effect, server, connection) or reply
+            reply = _run_before_reply(effect, server, connection) or reply
             more_ns = server.clock.ns() - began_ns
             server.read_clock(ctx)
             if effect.request:
@@ -79,7 +79,7 @@ def reply_after(
     return reply
 
 
-def _complete(effect: After, server: Server, connection: Connection) -> Reply:
+def _run_before_reply(effect: After, server: Server, connection: Connection) -> Reply:
     """Run one effect; return a reply that replaces the command's, if any."""
     match effect.effect:
         case Commit():
@@ -196,8 +196,8 @@ class Pause:
         if self.everything:
             return True
         if command.name == b"exec":
-            return any(_writes(queued) for queued, _ in client.queued or ())
-        return _writes(command)
+            return any(_is_write(queued) for queued, _ in client.queued or ())
+        return _is_write(command)
 
 
 def begin_pause(server: Server, pause: Pause) -> None:
@@ -233,5 +233,5 @@ def end_pause(server: Server) -> None:
             server.ready(connection)
 
 
-def _writes(command: Command) -> bool:
+def _is_write(command: Command) -> bool:
     return Flags.WRITE in command.flags or command.name in _LIKE_WRITES
