@@ -38,17 +38,8 @@ async def bind_addresses(settings: Settings) -> list[socket.socket]:
         msg = "tls-port needs Linux; elsewhere put a proxy for TLS before the --port"
         raise InvalidSetting(msg)
 
-    sockets: list[socket.socket] = []
     with ExitStack() as stack:
-        for flag in _ROUTER_PORTS if settings.shards else _PORTS:
-            port = int(settings.get(flag))
-            if port and port in {port_in(sock.getsockname()) for sock in sockets}:
-                msg = f"port {port} is named twice; pass another --{flag}"
-                raise InvalidSetting(msg)
-            if port or (flag == "port" and _wants_free_port(settings)):
-                bound = await _bind_port(settings, flag, port)
-                sockets += map(stack.enter_context, bound)
-
+        sockets = await _bind_tcp_ports(settings, stack)
         if settings.store and not (sockets or settings.shards):
             msg = "other servers have to reach this one; pass a --port or a --tls-port"
             raise InvalidSetting(msg)
@@ -57,6 +48,20 @@ async def bind_addresses(settings: Settings) -> list[socket.socket]:
         stack.pop_all()  # Success: keep the sockets open.
 
     _check_backlog(settings.tcp_backlog)
+    return sockets
+
+
+async def _bind_tcp_ports(settings: Settings, stack: ExitStack) -> list[socket.socket]:
+    """Bind the configured ports. ``stack`` gets the sockets, to close on a failure."""
+    sockets: list[socket.socket] = []
+    for flag in _ROUTER_PORTS if settings.shards else _PORTS:
+        port = int(settings.get(flag))
+        if port and port in {port_in(sock.getsockname()) for sock in sockets}:
+            msg = f"port {port} is named twice; pass another --{flag}"
+            raise InvalidSetting(msg)
+        if port or (flag == "port" and _wants_free_port(settings)):
+            bound = await _bind_port(settings, flag, port)
+            sockets += map(stack.enter_context, bound)
     return sockets
 
 

@@ -61,16 +61,7 @@ def describe(
     connection: Connection, now_ms: int, request: Sequence[bytes] = ()
 ) -> bytes:
     """The connection's line in CLIENT LIST. ``request`` is the one it is running."""
-    flags = "U" if is_path(connection.address) else ""
-    flags += "O" if connection.monitoring else ""
-    flags += "P" if connection.subscriptions is not None else ""
-    flags += "x" if connection.queued is not None else ""
-    flags += "b" if connection.blocked else ""
-    flags += connection.tracking.flags if connection.tracking is not None else ""
-    flags += "e" if connection.no_evict else ""
-    flags += "T" if connection.no_touch else ""
-    flags += "r" if connection.reads_anywhere else ""
-
+    flags = _flags(connection)
     sock = connection.transport.get_extra_info("socket")
     name = connection.name.decode("latin-1")
     lib_name = connection.lib_name.decode("latin-1")
@@ -89,7 +80,7 @@ def describe(
         f" laddr={connection.local_address.decode()} fd={sock.fileno()} name={name}"
         f" age={(now_ms - connection.created_ms) // 1000}"
         f" idle={max(0, now_ms - connection.active_ms) // 1000}"
-        f" flags={flags or 'N'} db={connection.db} sub={sub} psub={psub} ssub={ssub}"
+        f" flags={flags} db={connection.db} sub={sub} psub={psub} ssub={ssub}"
         f" multi={-1 if connection.queued is None else len(connection.queued)}"
         f" watch={len(connection.watched)}"
         f" qbuf={query_bytes(connection, running=bool(request))} qbuf-free=0"
@@ -102,6 +93,20 @@ def describe(
         f" tot-net-in={connection.received_bytes} tot-net-out={connection.sent_bytes}"
         f" tot-cmds={connection.requests_begun - not_finished}"
     ).encode("latin-1")
+
+
+def _flags(connection: Connection) -> str:
+    """The letters of the field ``flags`` in CLIENT LIST."""
+    flags = "U" if is_path(connection.address) else ""
+    flags += "O" if connection.monitoring else ""
+    flags += "P" if connection.subscriptions is not None else ""
+    flags += "x" if connection.queued is not None else ""
+    flags += "b" if connection.blocked else ""
+    flags += connection.tracking.flags if connection.tracking is not None else ""
+    flags += "e" if connection.no_evict else ""
+    flags += "T" if connection.no_touch else ""
+    flags += "r" if connection.reads_anywhere else ""
+    return flags or "N"
 
 
 def endpoints_of(info: Callable[[str], object]) -> tuple[bytes, bytes]:
