@@ -20,7 +20,7 @@ class BackupPause:
     def begin(self, now_ms: int, lift: Callable[[], None]) -> int:
         """Begin a pause, and return the time at which the server must resume writes.
 
-        ``lift`` is kept, and called if the pause ends before that time.
+        ``lift`` is called if end() or cancel() ends the pause early.
         """
         self._began_ms, self._lift = now_ms, lift
         self._cool_down(_PAUSE_MS)

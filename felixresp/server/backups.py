@@ -192,7 +192,7 @@ class Backups:
             return
         try:
             chunks = self._begin_reading(state)
-            # Take the first piece now: that begins PostgreSQL's transaction.
+            # Advance the iterator once now: that begins PostgreSQL's transaction.
             self._chunks = chain([next(chunks)], chunks)
         except Exception as failure:
             # The checkpointer calls this, and must not fail with the backup.

@@ -34,7 +34,7 @@ _REQUESTS_MAX: Final = 128  # Requests answered for one client in each round.
 _PROBE: Final = PROBE.split()
 _SENTINEL_COMMANDS: Final = sentinel_commands(COMMANDS)
 # The control requests of a router that may run during a script.
-_HARMLESS_ORDERS: Final = (ADOPT, DISCARD, ELSEWHERE, REPORT)  # Of a router.
+_HARMLESS_ORDERS: Final = (ADOPT, DISCARD, ELSEWHERE, REPORT)
 
 
 def serve(server: Server, run: ScriptRun, caller: Client, *, is_busy: bool) -> None:
@@ -119,7 +119,8 @@ def _forget_closed(server: Server) -> None:
     for connection in server.connections():
         transport = connection.transport
         if (
-            # The server's cached time stands still during the script.
+            # The server's cached time stands still during the script, so a later
+            # connection was made during the script.
             connection.created_ms > server.now_ms
             and isinstance(transport, SocketTransport)
             and transport.is_closing()

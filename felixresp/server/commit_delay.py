@@ -120,8 +120,8 @@ class Lockstep:
         output.prompt_returns = output.prompt_returns + 1 if is_prompt else 0
         is_last = len(self._awaited) == 1 and output in self._awaited
 
-        # A second arrival is not prompt: a pipeline that spans two commits cannot send
-        # again after the first.
+        # Forget the client, so that its second arrival does not count as prompt: a
+        # pipeline that spans two commits cannot send again after the first.
         self._answered.discard(output)
         self._awaited.discard(output)
         return is_last

@@ -526,7 +526,7 @@ class Dataset:
         self.committer.commit()
 
     def finish_undo(self) -> None:
-        # False if the store has failed meanwhile, and so was loaded again already.
+        # Nothing is left to undo if a failure of the store has caused a reload since.
         if self.undoing:
             with self._reloading():
                 self.store.discard()

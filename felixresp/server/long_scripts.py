@@ -26,8 +26,8 @@ from felixresp.system.systemd import notify_alive
 if TYPE_CHECKING:
     from felixresp.server.server import Server
 
-# From this run time on, other clients are served. Standbys up to 0.6.0 wait only 500 ms
-# for a link's greeting.
+# Once a script has run this long, the server accepts clients, greets links and answers
+# probes. Standbys up to 0.6.0 wait only 500 ms for a link's greeting.
 _LONG_MS: Final = 250
 _SERVE_MS: Final = 20
 _SCRIPT_SHARE: Final = 4  # The script gets this many times the other clients' time.

@@ -108,12 +108,11 @@ class Timers:
         next_timeout_ms = self._next_timeout_ms()
         if next_timeout_ms <= now_ms:
             # Serve earlier input first, or a claim could expire although its ack
-            # arrived in time. The min() is for a result from before DEBUG ADVANCE RESET
-            # moved the clock back.
+            # arrived in time. catch_up() may repeat an earlier result, which lies in
+            # the future if DEBUG ADVANCE RESET has moved the clock back since.
             caught_up_ms = min(server.catch_up(now_ms), now_ms)
-            if (
-                next_timeout_ms <= caught_up_ms
-            ):  # Otherwise input is still waiting, and the timer fires again at once.
+            # If earlier input is still waiting, the timer fires again at once.
+            if next_timeout_ms <= caught_up_ms:
                 self._expire(caught_up_ms)
 
         lazy_due_ms = dataset.committer.lazy_due_ms

@@ -56,7 +56,7 @@ class PeerChecks:
         self._connections = asyncio.Semaphore(_CONNECTIONS_MAX)
 
     async def accepts(self, address: Address) -> bool:
-        """Whether a connection succeeds, which it does however busy the server is."""
+        """Whether a connection succeeds. The kernel accepts it for a busy server."""
         return await self._ask(address, b"") is Answer.CONNECTED
 
     async def answers(self, address: Address) -> bool:
@@ -69,8 +69,8 @@ class PeerChecks:
 
         The result is empty unless the outage is this server's own and fails its
         clients. ``own`` has the primaries that this server knows, and ``before`` is the
-        last result. If that says that one of the ``others`` serves, it stands: that
-        server may just have got a new address since.
+        last result. If ``before`` says that one of the ``others`` serves, it stands
+        until one of ``own`` serves: the other server may just have a new address.
         """
         theirs = await self._ask_all(others, _PING)
         # Ask the own primaries second. In the other order, an outage that ends between

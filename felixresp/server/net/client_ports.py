@@ -60,7 +60,7 @@ class ClientPorts:
         self._is_refusing = False
         for sock, address in self._addresses.items():
             try:
-                if sock.fileno() >= 0:  # A server that stops has closed it.
+                if sock.fileno() >= 0:  # A stopping server has closed the socket.
                     sock.listen(backlog(self._settings))
             except OSError as error:
                 self._is_refusing = True

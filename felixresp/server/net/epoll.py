@@ -268,8 +268,8 @@ class Sockets:
                 if transport is not None:
                     transport.abort()
 
-        # All input that came before the poll has run, so no ack is left unread, and
-        # claims that were due by then may expire.
+        # If all input from before the poll has run, no ack is left unread, so claims
+        # that were due by then may expire.
         if all_read and len(events) < _EVENTS_MAX and not server.ready_queue:
             server.dataset.keyspace.ledger.caught_up_ms = polled_ms
         return asyncio_ready

@@ -93,6 +93,7 @@ class PolledHandshakes:
         self.advance()
 
     def _advance_one(self, handshake: _Handshake) -> bool:
+        """Advance a handshake; return whether it is still pending."""
         with suppress(OSError):
             if handshake.advance():
                 self._admit(handshake.sock, handshake.tls)
