@@ -91,7 +91,7 @@ class Dialer:
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(HOLD_S):
-                    opened = await self._try(shard, _PROBE)
+                    opened = await self._try_once(shard, _PROBE)
                 self._router.health.note_probe(shard)  # Also if its handshake failed.
                 if opened is not None:
                     opened.sock.close()
@@ -104,7 +104,7 @@ class Dialer:
         client, opened = link.client, None
         slots, queue = self._slots(link), self._queues[link.shard]
         with suppress(TimeoutError):
-            opened = await queue.run(partial(self._retry, link, slots), HOLD_S)
+            opened = await queue.run(partial(self._keep_trying, link, slots), HOLD_S)
         if opened is not None:
             queue.note_answer()
         link.connecting = None
@@ -131,30 +131,32 @@ class Dialer:
         shard = self._shard(link)
         return shard.first_slot, shard.last_slot
 
-    async def _retry(self, link: Link, slots: tuple[int, int]) -> _Opened | None:
+    async def _keep_trying(self, link: Link, slots: tuple[int, int]) -> _Opened | None:
         """None if the shard was split meanwhile: the request may belong elsewhere."""
-        mine: asyncio.Event | None = None
+        own_event: asyncio.Event | None = None
         try:
             while self._slots(link) == slots:
                 event = self._retrying.get(link.shard)
-                if event is not None and event is not mine:
+                if event is not None and event is not own_event:
                     await event.wait()
                     continue
                 shard = self._shard(link)
                 if shard.processes and (
-                    opened := await self._try(shard.id, self._preamble(link, shard))
+                    opened := await self._try_once(
+                        shard.id, self._preamble(link, shard)
+                    )
                 ):
                     link.address = primary_address(shard)
                     return opened
                 if link.shard not in self._retrying:
-                    mine = self._retrying[link.shard] = asyncio.Event()
+                    own_event = self._retrying[link.shard] = asyncio.Event()
                 await asyncio.sleep(_RETRY_S)
         finally:
-            if mine is not None:
+            if own_event is not None:
                 self._retrying.pop(link.shard).set()
         return None
 
-    async def _try(self, id_: int, opening: bytes) -> _Opened | None:
+    async def _try_once(self, id_: int, opening: bytes) -> _Opened | None:
         """Wait for a busy primary, but not for one that the map no longer names."""
         router = self._router
         shard = router.shards.map.by_id[id_]

@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 _READ_BYTES: Final = 64 * 1024
 _SHORT: Final = 512
 # Each ends the preceding line.
-_HEADERS: Final[list[bytes]] = [b"\r\n$%d\r\n" % size for size in range(_SHORT)]
-_COUNTS: Final[list[bytes]] = [b"*%d" % count for count in range(_SHORT)]
+_BULK_HEADERS: Final[list[bytes]] = [b"\r\n$%d\r\n" % size for size in range(_SHORT)]
+_ARRAY_HEADERS: Final[list[bytes]] = [b"*%d" % count for count in range(_SHORT)]
 _BROKEN: Final = b"-TRYAGAIN the link to shard %d broke; the command may have run\r\n"
 
 
@@ -64,8 +64,8 @@ class Link(Peer):
         self._stale_reports = 0  # Their requests were taken back, or others followed.
         self._out: list[bytes] = []
         self._frames = Frames()
-        self._cut = b""
-        self._collected: list[bytes] = []
+        self._leftover = b""
+        self._frame_parts: list[bytes] = []
 
     @property
     def busy(self) -> bool:
@@ -100,10 +100,10 @@ class Link(Peer):
 
     def put(self, request: list[bytes]) -> None:
         out, count = self._out, len(request)
-        out.append(_COUNTS[count] if count < _SHORT else b"*%d" % count)
+        out.append(_ARRAY_HEADERS[count] if count < _SHORT else b"*%d" % count)
         for argument in request:
             size = len(argument)
-            out.append(_HEADERS[size] if size < _SHORT else b"\r\n$%d\r\n" % size)
+            out.append(_BULK_HEADERS[size] if size < _SHORT else b"\r\n$%d\r\n" % size)
             out.append(argument)
         out.append(b"\r\n")
 
@@ -195,42 +195,42 @@ class Link(Peer):
         if self.transparent:
             client.write(data)
         else:
-            self._split_frames(self._cut + data if self._cut else data)
+            self._split_frames(self._leftover + data if self._leftover else data)
         client.advance()
 
     def _split_frames(self, data: bytes) -> None:
         """Pass frames to the client, except those that are for the router."""
         frames, client = self._frames, self.client
-        at = passed = 0
+        at = done = 0
         size = len(data)
         while at < size:
             start = at
             at = frames.scan(data, at)
             if self._is_for_router():
-                if start > passed:
-                    client.forward(self, data[passed:start], False)
-                passed = at
-                self._collected.append(data[start:at])
+                if start > done:
+                    client.forward(self, data[done:start], False)
+                done = at
+                self._frame_parts.append(data[start:at])
                 if frames.kind:
                     client.count_collected(at - start)
                 if not (frames.missing or self.closed):
-                    self._take_collected()
+                    self._handle_router_frame()
             elif not frames.missing and self.replies_due and frames.kind != PUSH:
                 self.replies_due -= 1
             if frames.missing or self.closed:
                 break
-        self._cut = data[at:] if at < size else b""
-        if at > passed:
-            whole = at - passed == size
-            client.forward(self, data if whole else data[passed:at], frames.missing > 0)
+        self._leftover = data[at:] if at < size else b""
+        if at > done:
+            whole = at - done == size
+            client.forward(self, data if whole else data[done:at], frames.missing > 0)
 
     def _is_for_router(self) -> bool:
         kind = self._frames.kind
         return kind == 0 or (kind != PUSH and len(self.calls) > 0)
 
-    def _take_collected(self) -> None:
-        frame = b"".join(self._collected)
-        self._collected = []
+    def _handle_router_frame(self) -> None:
+        frame = b"".join(self._frame_parts)
+        self._frame_parts = []
         if frame == DISMISSED:
             self.client.dismiss()
         elif frame == IDLE:

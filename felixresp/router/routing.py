@@ -44,19 +44,19 @@ class Routing:
         self._client = client
         self._db = 0
         self._regular = False  # Authenticated, and each request has one reply or none.
-        self._counts = True  # Replies are on.
-        self._rechecked = False
+        self._replies_on = True  # Replies are on.
+        self._auth_rechecked = False
         self._scripts = SentScripts()
         self._unsubscribing: list[int] = []  # Shards that SUNSUBSCRIBE is yet to reach.
-        self._publishes_at = -1  # The shard that has replaced the database's.
+        self._publish_shard = -1  # The shard that has replaced the database's.
         # The link of the last subscription, until a request may change the session.
         self.subscribing: Link | None = None
         # A transaction lasts from WATCH or MULTI until its end, on one link.
         self.transaction: Link | None = None
         self._in_multi = False
         self._slot = NO_SLOT
-        self._reported_exec = False
-        self._is_free_multi = False  # The last MULTI began without a slot.
+        self._exec_needs_report = False
+        self._began_keyless = False  # The last MULTI began without a slot.
         # What was queued before the first key, which may lie on another shard.
         self._keyless: list[list[bytes]] = []
         self._keyless_bytes = 0
@@ -64,7 +64,7 @@ class Routing:
     def refresh(self) -> None:
         """Take in the client's new session."""
         session = self._client.session
-        self._db, self._counts = session.db, session.replies_to_skip >= 0
+        self._db, self._replies_on = session.db, session.replies_to_skip >= 0
         self._regular = (
             self._client.authenticated
             and session.replies_to_skip <= 0
@@ -88,7 +88,7 @@ class Routing:
         route = find_route(request)
         if route is not None and route.ordinary and self._regular:
             if self._in_multi:
-                return self._queue(route, request)
+                return self._route_in_multi(route, request)
             slot = self._slot_of(route, request)
             if slot >= 0 and not (route.anywhere or route.movable):
                 shard = self._client.router.slot_ids[slot]
@@ -108,7 +108,7 @@ class Routing:
             return False
         return not self._in_multi and self._streaming_link() is None
 
-    def _is_spread(self) -> bool:
+    def _is_db_spread(self) -> bool:
         return not (self._db or self._client.router.single_shard)
 
     def _slot_of(self, route: Route, request: list[bytes]) -> int:
@@ -134,18 +134,18 @@ class Routing:
         link = client.switch_to(shard)
         if link is None:
             return False
-        if route is not None and route.evaluates and self._is_spread():
+        if route is not None and route.evaluates and self._is_db_spread():
             request = self._scripts.adapt(request, shard, queued=self._in_multi)
-        if route is not None and route.movable and self._counts:
+        if route is not None and route.movable and self._replies_on:
             self._expect_answer(link, route, request)
         else:
             link.repeatable = None
         link.put(request)
         pops = route is not None and route.pops
-        if reported or not self._regular or (pops and not self._counts):
+        if reported or not self._regular or (pops and not self._replies_on):
             link.ask_for_report()
-            self._note_reported(link, route)
-        elif self._counts:
+            self._note_subscribing(link, route)
+        elif self._replies_on:
             link.replies_due += 1
         else:
             link.unreported = True
@@ -158,7 +158,7 @@ class Routing:
             client.popping = link
         return True
 
-    def _note_reported(self, link: Link, route: Route | None) -> None:
+    def _note_subscribing(self, link: Link, route: Route | None) -> None:
         name = b"" if route is None else route.name
         if name != b"ping":
             self.subscribing = link if name in SUBSCRIPTIONS else None
@@ -182,17 +182,17 @@ class Routing:
         """Keep what another shard could answer, in case this one is late."""
         if self._client.router.single_shard:
             return
-        kept = link.repeatable if link.busy else []
+        earlier = link.repeatable if link.busy else []
         if (
-            kept is not None
-            and len(kept) < _REPEATABLE_MAX
+            earlier is not None
+            and len(earlier) < _REPEATABLE_MAX
             and route.repeatable
             and not self._client.session.replies_to_skip
             and self._streaming_link() is None
             and not self._in_multi
-            and (route.name != b"multi" or self._is_free_multi)
+            and (route.name != b"multi" or self._began_keyless)
         ):
-            link.repeatable = [*kept, request]
+            link.repeatable = [*earlier, request]
         else:
             link.repeatable = None
         link.expect_answer()
@@ -202,14 +202,14 @@ class Routing:
         client, link = self._client, self._client.active
         if link is None or link.repeatable is None or client.mid_frame_link is not None:
             return
-        if link.shard in client.router.health.late and self._has_other(link):
+        if link.shard in client.router.health.late and self._can_reroute(link):
             client.requests += link.withdraw_repeatable()[::-1]
             if self._in_multi:
                 link.send_control(DISCARD)
                 link.flush()
                 self._end_transaction()
 
-    def _has_other(self, link: Link) -> bool:
+    def _can_reroute(self, link: Link) -> bool:
         """Whether the first of the link's repeatable requests would go elsewhere."""
         assert link.repeatable
         client, route = self._client, find_route(link.repeatable[0])
@@ -223,7 +223,7 @@ class Routing:
         """A shard sends the error, so that it has its place among the replies."""
         request = [self._client.router.mark, REFUSE, text]
         if self._in_multi:
-            return self._enqueue(None, request)
+            return self._send_in_multi(None, request)
         return self._send(self._client.current_shard(), None, request, False)
 
     def _dispatch_other(self, route: Route | None, request: list[bytes]) -> bool:
@@ -239,9 +239,9 @@ class Routing:
             # It refuses all but PING and QUIT.
             return self._send(streaming.shard, route, request, True)
         if name in (b"exec", b"discard") or (name == b"unwatch" and not self._in_multi):
-            return self._end(route, request)
+            return self._send_transaction_end(route, request)
         return (
-            self._queue(route, request)
+            self._route_in_multi(route, request)
             if self._in_multi
             else self._dispatch_outside_multi(route, request)
         )
@@ -250,7 +250,7 @@ class Routing:
         if request[0].lower() == b"exec" and self.transaction is not None:
             return self._send(self.transaction.shard, None, request, True)
         if self._in_multi:
-            return self._enqueue(None, request)
+            return self._send_in_multi(None, request)
         return self._send(self._client.current_shard(), None, request, False)
 
     def _dispatch_outside_multi(self, route: Route, request: list[bytes]) -> bool:
@@ -259,7 +259,7 @@ class Routing:
             client.quits = name == b"quit"
             return self._send(client.current_shard(), route, request, route.reported)
         if name == b"multi":
-            return self._begin(route, request)
+            return self._begin_multi(route, request)
         if name == b"script|flush":
             self._scripts = SentScripts()
         if name == b"watch":
@@ -296,12 +296,14 @@ class Routing:
                 if link.report.subscribes:
                     return link.shard
         publishes = route.name == b"publish"
-        if publishes and self._publishes_at >= 0:  # So that its messages stay in order.
-            shard = self._publishes_at
+        if (
+            publishes and self._publish_shard >= 0
+        ):  # So that its messages stay in order.
+            shard = self._publish_shard
         if client.router.health.is_down(shard):
             shard = client.current_shard()
             if publishes:
-                self._publishes_at = shard
+                self._publish_shard = shard
         return shard
 
     def _refusal(self, route: Route, request: list[bytes]) -> bytes:
@@ -330,14 +332,14 @@ class Routing:
         """Any shard can refuse it. First ask again whether one would: the default user
         may have lost its password."""
         client = self._client
-        if self._rechecked:
-            self._rechecked = not self._send(
+        if self._auth_rechecked:
+            self._auth_rechecked = not self._send(
                 client.current_shard(), None, request, True
             )
-            return not self._rechecked
+            return not self._auth_rechecked
         if (link := client.switch_to(client.current_shard())) is not None:
             link.ask_for_report()
-            self._rechecked = True
+            self._auth_rechecked = True
         return False
 
     def _reset(self, route: Route, request: list[bytes]) -> bool:
@@ -364,13 +366,13 @@ class Routing:
             client.requests[-1:] = parts
             return client.continue_next_turn()
         if slot >= 0:
-            return self._send_counted(self._shard_of(slot), route, request)
+            return self._send_with_count(self._shard_of(slot), route, request)
         shards = self._unsubscribing
         if not shards:
             links = client.links.values()
             shards += [link.shard for link in links if link.report.subscribes_by_slot]
             shards += [] if shards else [client.current_shard()]
-        if self._send_counted(shards[-1], route, request):
+        if self._send_with_count(shards[-1], route, request):
             shards.pop()
         return not shards
 
@@ -385,7 +387,7 @@ class Routing:
             self._client.requests += parts
         return refusal or b""
 
-    def _send_counted(self, shard: int, route: Route, request: list[bytes]) -> bool:
+    def _send_with_count(self, shard: int, route: Route, request: list[bytes]) -> bool:
         """A reply has the number of the client's shard channels, at all shards."""
         client = self._client
         link = client.switch_to(shard)
@@ -409,13 +411,13 @@ class Routing:
         self._slot = slot
         return True
 
-    def _begin(self, route: Route, request: list[bytes]) -> bool:
+    def _begin_multi(self, route: Route, request: list[bytes]) -> bool:
         """Send MULTI to the shard of its first key. Until that is known, the
         database's shard answers, and the transaction may still move."""
         slot = self._slot if self.transaction is not None else self._first_slot()
         # The shard may refuse it. A client that has sent more goes on as far as EXEC.
         reported = slot == NO_SLOT or len(self._client.requests) == 1
-        self._is_free_multi = slot == NO_SLOT
+        self._began_keyless = slot == NO_SLOT
         shard = self._any_shard(route) if slot == NO_SLOT else self._shard_of(slot)
         if not self._send(shard, route, request, reported):
             return False
@@ -438,22 +440,22 @@ class Routing:
                     break
         return NO_SLOT
 
-    def _queue(self, route: Route, request: list[bytes]) -> bool:
+    def _route_in_multi(self, route: Route, request: list[bytes]) -> bool:
         if route.command.immediate:
-            return self._enqueue(route, request)
+            return self._send_in_multi(route, request)
         if refusal := self._refusal(route, request):
             return self._refuse(refusal)
         slot = self._slot_of(route, request)
         if slot not in (NO_SLOT, self._slot):
             if slot == SEVERAL_SLOTS or self._slot != NO_SLOT:
                 return self._refuse(CROSS_SLOT)
-            if not self._move(self._shard_of(slot)):
+            if not self._move_transaction(self._shard_of(slot)):
                 return False
             self._slot = slot
-        self._reported_exec = self._reported_exec or route.reported
-        return self._enqueue(route, request)
+        self._exec_needs_report = self._exec_needs_report or route.reported
+        return self._send_in_multi(route, request)
 
-    def _enqueue(self, route: Route | None, request: list[bytes]) -> bool:
+    def _send_in_multi(self, route: Route | None, request: list[bytes]) -> bool:
         assert self.transaction is not None
         if not self._send(self.transaction.shard, route, request, False):
             return False
@@ -465,7 +467,7 @@ class Routing:
                 self._client.close_for_input(self._keyless_bytes)
         return True
 
-    def _move(self, shard: int) -> bool:
+    def _move_transaction(self, shard: int) -> bool:
         """Queue the requests again at this shard. None of them has run."""
         old = self.transaction
         assert old is not None
@@ -482,21 +484,21 @@ class Routing:
         self._keyless, self._keyless_bytes = [], 0
         return True
 
-    def _end(self, route: Route, request: list[bytes]) -> bool:
+    def _send_transaction_end(self, route: Route, request: list[bytes]) -> bool:
         """EXEC ends a MULTI even if it is refused. Otherwise only a report tells."""
         link = self.transaction
         if link is None:
             return self._send(self._client.current_shard(), route, request, False)
-        certain = self._in_multi and route.name == b"exec"
-        reported = not certain or self._reported_exec or link.report.watches
+        surely_ends = self._in_multi and route.name == b"exec"
+        reported = not surely_ends or self._exec_needs_report or link.report.watches
         if not self._send(link.shard, route, request, reported):
             return False
-        if certain:
+        if surely_ends:
             self._end_transaction()
         return True
 
     def _end_transaction(self) -> None:
         self.transaction, self._slot = None, NO_SLOT
-        self._in_multi = self._reported_exec = False
+        self._in_multi = self._exec_needs_report = False
         if self._keyless:
             self._keyless, self._keyless_bytes = [], 0

@@ -31,12 +31,12 @@ class SentScripts:
                 return request
             request = [name.replace(b"sha", b""), known[0], *request[2:]]
         else:
-            known = self._keep(request[1])
+            known = self._remember(request[1])
         if not queued:
             known[1].add(shard)
         return request
 
-    def _keep(self, text: bytes) -> tuple[bytes, set[int]]:
+    def _remember(self, text: bytes) -> tuple[bytes, set[int]]:
         key = sha1(text, usedforsecurity=False).hexdigest().encode()
         known = self._by_sha1.get(key)
         if known is None:

@@ -43,8 +43,8 @@ def find(client: Caller, request: list[bytes]) -> Operation:
     if (refusal := first_error(client, calls)) is not None:
         return refusal
     for call in calls:
-        own = replies.text(replies.fields(call.reply)[b"cursor"])
-        cursors[call.shard] = FINISHED if own == b"0" else own
+        next_cursor = replies.text(replies.fields(call.reply)[b"cursor"])
+        cursors[call.shard] = FINISHED if next_cursor == b"0" else next_cursor
     joined = b",".join(b"%d:%b" % pair for pair in cursors.items())
     is_over = set(cursors.values()) == {FINISHED}
     merged = _merged(client, calls) | {

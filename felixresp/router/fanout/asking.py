@@ -43,20 +43,20 @@ def ask_answering(
     calls = [
         client.ask(id_, request(id_) if callable(request) else request) for id_ in asked
     ]
-    grace = client.tick(calls)  # A shard that was down may be back.
-    while not grace.done and (left := [call for call in calls if not call.done]):
-        yield (*left, grace)
-    while left := [call for call in calls if not call.done]:
+    tick = client.tick(calls)  # A shard that was down may be back.
+    while not tick.done and (pending := [call for call in calls if not call.done]):
+        yield (*pending, tick)
+    while pending := [call for call in calls if not call.done]:
         is_answered = any(call.done and not call.failed for call in calls)
         if is_answered and all(
-            client.is_down(call.shard) and call.shard not in needed for call in left
+            client.is_down(call.shard) and call.shard not in needed for call in pending
         ):
             break
-        yield (*left, client.tick(left))
-    for call in left:
+        yield (*pending, client.tick(pending))
+    for call in pending:
         client.abandon(call)
-    found = [c for c in calls if c.done and (c.shard in needed or not c.failed)]
-    return found or calls
+    usable = [c for c in calls if c.done and (c.shard in needed or not c.failed)]
+    return usable or calls
 
 
 def _is_skipped(client: Caller, shard: int) -> bool:

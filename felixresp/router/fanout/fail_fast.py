@@ -42,8 +42,8 @@ def list_shards(client: Caller) -> Operation:
     """Any reply shows that a shard is up, even a refusal."""
     ids = [client.home] if client.db else client.shards.ids
     calls = [client.ask(id_, _PING) for id_ in ids if not client.is_down(id_)]
-    while left := [c for c in calls if not (c.done or client.is_down(c.shard))]:
-        yield (*left, client.tick(left))
+    while pending := [c for c in calls if not (c.done or client.is_down(c.shard))]:
+        yield (*pending, client.tick(pending))
     for call in calls:
         if not call.done:
             client.abandon(call)

@@ -99,31 +99,31 @@ class _Overview:
             answers[call.shard] = replies.fields(call.reply)
             yield ()
         merged: _Fields = {}
-        of_queues = (yield from self._by_queue(answers)) if options.by_queue else {}
+        queue_fields = (yield from self._by_queue(answers)) if options.by_queue else {}
         for name in answers[calls[0].shard]:
             values = [answer[name] for answer in answers.values() if name in answer]
-            if name in of_queues:
-                merged[name] = of_queues[name]
+            if name in queue_fields:
+                merged[name] = queue_fields[name]
             elif name == b"rows":
                 order = _stream_order(options.sort)
-                merged[name] = yield from self._page(answers, (name,), order)
+                merged[name] = yield from self._merge_rows(answers, (name,), order)
             elif name == b"worst":
                 order = _stream_order(b"state")
-                merged[name] = yield from self._page(answers, (name,), order)
+                merged[name] = yield from self._merge_rows(answers, (name,), order)
             elif name == b"full":
                 rows = [row for value in values for row in replies.items(value)]
                 merged[name] = replies.array(rows)
             elif name == b"lists":
-                merged[name] = yield from self._lists(answers, values)
+                merged[name] = yield from self._merge_lists(answers, values)
             elif len(values) == len(answers):  # An older shard lacks newer totals.
-                merged[name] = _add(name, values, client.resp)
+                merged[name] = _combine(name, values, client.resp)
         if self._is_partial:
             missing = [id_ for id_ in ids if id_ not in answers]
             merged[b"missing-shards"] = fail_fast.shard_rows(client, missing)
         return replies.map_of(merged, client.resp)
 
     def _ask_first(self) -> Steps[list[Call]]:
-        client, options, request = self._client, self._options, self._from(0)
+        client, options, request = self._client, self._options, self._request_from(0)
         if self._is_partial:
             return ask_answering(client, request)
         if options.key and not (options.by_queue or options.full):
@@ -133,11 +133,11 @@ class _Overview:
     def _by_queue(self, answers: dict[int, _Fields]) -> Steps[_Fields]:
         """Rank the queues of all shards, and fetch the rows of those to be shown."""
         client, options = self._client, self._options
-        homes: dict[bytes, int] = {}
-        ranking = yield from _in_turns(self._rank(answers, homes))
+        key_shards: dict[bytes, int] = {}
+        ranking = yield from _in_turns(self._rank(answers, key_shards))
         requests: dict[int, list[bytes]] = {}
         for key in dict.fromkeys([*ranking.page, *ranking.worst]):
-            requests.setdefault(homes[key], [*self._request, ROWS_OF]).append(key)
+            requests.setdefault(key_shards[key], [*self._request, ROWS_OF]).append(key)
         calls = yield from ask_each(client, requests)
         if (refusal := first_error(client, calls)) is not None:
             raise _Refused(refusal)
@@ -154,18 +154,20 @@ class _Overview:
         }
 
     def _rank(
-        self, answers: dict[int, _Fields], homes: dict[bytes, int]
+        self, answers: dict[int, _Fields], key_shards: dict[bytes, int]
     ) -> Generator[int, None, Ranking]:
         queues = Queues()
         for shard, answer in answers.items():
             for line in BytesIO(replies.text(answer.pop(b"figures"))):
                 key, figures = from_line(line)
-                homes[key] = shard
+                key_shards[key] = shard
                 queues.add(self._options.name_of(key) or key, key, figures)
                 yield 1
         return (yield from self._options.rank(queues))
 
-    def _lists(self, answers: dict[int, _Fields], values: Sequence[bytes]) -> Operation:
+    def _merge_lists(
+        self, answers: dict[int, _Fields], values: Sequence[bytes]
+    ) -> Operation:
         merged: _Fields = {}
         resp, sorts = (
             self._client.resp,
@@ -174,12 +176,14 @@ class _Overview:
         for name, each in replies.by_name(values).items():
             if name in sorts:
                 order = _list_order(sorts[name])
-                merged[name] = yield from self._page(answers, (b"lists", name), order)
+                merged[name] = yield from self._merge_rows(
+                    answers, (b"lists", name), order
+                )
             else:
-                merged[name] = _add(name, each, resp)
+                merged[name] = _combine(name, each, resp)
         return replies.map_of(merged, resp)
 
-    def _from(self, skip: int) -> list[bytes]:
+    def _request_from(self, skip: int) -> list[bytes]:
         """The request for a shard's rows from ``skip`` on: the last option counts."""
         return [
             *self._request,
@@ -190,7 +194,7 @@ class _Overview:
             b"%d" % self._page_size,
         ]
 
-    def _page(
+    def _merge_rows(
         self, answers: dict[int, _Fields], path: Sequence[bytes], order: _Order
     ) -> Operation:
         """Merge the shards' sorted rows, and fetch more where a shard's run out."""
@@ -201,9 +205,9 @@ class _Overview:
         fetched = {shard: len(rows) for shard, rows in waiting.items()}
         heads: list[tuple[tuple[float, ...], bytes, int, bytes]] = []
         page: list[bytes] = []
-        used = list(answers)
+        to_refill = list(answers)
         for at in range(end):
-            for shard in used:
+            for shard in to_refill:
                 if not waiting[shard] and self._has_more(path, fetched[shard]):
                     waiting[shard] = yield from self._fetch(shard, fetched[shard], path)
                     fetched[shard] += len(waiting[shard])
@@ -215,7 +219,7 @@ class _Overview:
             if not heads:
                 break
             *_, shard, row = heappop(heads)
-            used = [shard]
+            to_refill = [shard]
             if at >= skip:
                 page.append(row)
             if (at + 1) % _ROWS_PER_TURN == 0:
@@ -229,7 +233,7 @@ class _Overview:
     def _fetch(
         self, shard: int, skip: int, path: Sequence[bytes]
     ) -> Steps[deque[bytes]]:
-        calls = yield from ask_each(self._client, {shard: self._from(skip)})
+        calls = yield from ask_each(self._client, {shard: self._request_from(skip)})
         if (refusal := first_error(self._client, calls)) is not None:
             raise _Refused(refusal)
         return _rows(replies.fields(calls[0].reply), path)
@@ -291,7 +295,7 @@ def _list_order(sort: bytes) -> _Order:
     )
 
 
-def _add(name: bytes, values: Sequence[bytes], resp: int) -> bytes:
+def _combine(name: bytes, values: Sequence[bytes], resp: int) -> bytes:
     """Add counts, rates, the counts of each minute, or maps of these."""
     if name in _HIGHEST:
         return replies.highest(values)
@@ -303,4 +307,6 @@ def _add(name: bytes, values: Sequence[bytes], resp: int) -> bytes:
     if lists[0] and lists[0][0].startswith(b":"):
         return replies.array([replies.total(each) for each in zip(*lists, strict=True)])
     named = replies.by_name(values)
-    return replies.map_of({n: _add(n, each, resp) for n, each in named.items()}, resp)
+    return replies.map_of(
+        {n: _combine(n, each, resp) for n, each in named.items()}, resp
+    )

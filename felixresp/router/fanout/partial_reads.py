@@ -43,17 +43,17 @@ class Parts:
         client = self._client
         if shard in self.open or client.is_behind(shard):
             return False
-        self.open[shard] = self._kept(shard) or client.ask(
+        self.open[shard] = self._take_abandoned(shard) or client.ask(
             shard, request, interruptible=interruptible
         )
         return True
 
-    def _kept(self, shard: int) -> Call | None:
+    def _take_abandoned(self, shard: int) -> Call | None:
         if not self._abandoned or self._identity is None:
             return None
         for key, (call, given_back) in list(self._abandoned.items()):
-            is_back = given_back.failed or given_back.reply == b":1\r\n"
-            if is_back or (call.done and not replies.is_streams(call.reply)):
+            is_undone = given_back.failed or given_back.reply == b":1\r\n"
+            if is_undone or (call.done and not replies.is_streams(call.reply)):
                 del self._abandoned[key]
         found = self._abandoned.pop(self._identity(shard), None)
         return found and found.call
@@ -81,9 +81,9 @@ class Parts:
             self.collect()
 
     def abandon(self, call: Call) -> None:
-        client, was_kept = self._client, call.abandoned
+        client, is_reused = self._client, call.abandoned
         client.interrupt(call)
         if not client.withdraw(call) and self._identity is not None:
             # The shard's last reply is another one by now.
-            given_back = Call(call.shard) if was_kept else client.give_back(call.shard)
+            given_back = Call(call.shard) if is_reused else client.give_back(call.shard)
             self._abandoned[self._identity(call.shard)] = _Abandoned(call, given_back)

@@ -89,10 +89,10 @@ def read_streams(client: Caller, request: list[bytes]) -> Operation:
         blocks = read.block_ms is not None or read.for_group
         call = client.ask(order[0], request, interruptible=blocks)
         yield from all_of([call])
-        return _reply(client, read, [call])
+        return _merge_replies(client, read, [call])
     reader = _Reader(client, read, order)
     yield from reader.run()
-    return _reply(client, read, reader.finish())
+    return _merge_replies(client, read, reader.finish())
 
 
 class _Reader:
@@ -127,14 +127,16 @@ class _Reader:
             parts.collect()
         elif parts.are_empty and len(parts.answered) == len(self._order):
             return list(parts.answered.values())
-        found = [call for call in parts.answered.values() if self._has_entries(call)]
-        extra = found[1:] if read.has_limit else []
+        nonempty = [call for call in parts.answered.values() if self._has_entries(call)]
+        extra = nonempty[1:] if read.has_limit else []
         for call in (*parts.open.values(), *extra):
             parts.abandon(call)
         calls = [call for call in parts.answered.values() if call not in extra]
-        is_up = [call for call in calls if not _has_no_primary(call)]
-        if is_up and (found or (read.block_ms is not None and not read.is_history)):
-            return is_up
+        reached = [call for call in calls if not _has_no_primary(call)]
+        if reached and (
+            nonempty or (read.block_ms is not None and not read.is_history)
+        ):
+            return reached
         return calls + [
             no_primary(shard) for shard in self._order if shard not in parts.answered
         ]
@@ -192,8 +194,8 @@ class _Reader:
                 return
             if self._ask(shard, block_ms):
                 # A shard that is always slow would starve if it were left when late.
-                leaves = client.is_late if client.is_late(shard) else client.is_down
-                yield from parts.wait((shard,), leaves)
+                too_late = client.is_late if client.is_late(shard) else client.is_down
+                yield from parts.wait((shard,), too_late)
 
     def _pause(self) -> Steps[None]:
         calls = list(self._parts.open.values())
@@ -287,7 +289,7 @@ def _streams(reply: bytes, resp: int) -> list[Sequence[bytes]]:
     return list(zip(found[::2], found[1::2], strict=True))
 
 
-def _reply(client: Caller, read: _Read, calls: Sequence[Call]) -> bytes:
+def _merge_replies(client: Caller, read: _Read, calls: Sequence[Call]) -> bytes:
     """Entries that were claimed are always delivered. Another shard's error then
     waits for a read that finds none."""
     found = [call.reply for call in calls if replies.is_streams(call.reply)]
