@@ -72,7 +72,7 @@ class Parser:
         "_args_bytes",
         "_bulk_bytes",
         "_data",
-        "_missing",
+        "_missing_args",
         "_pieces",
         "_pieces_bytes",
         "_pos",
@@ -91,7 +91,7 @@ class Parser:
         self._pos = 0
         self._args: list[bytes] | None = None  # Arguments of an incomplete request.
         self._args_bytes = 0
-        self._missing = 0  # Arguments still to come.
+        self._missing_args = 0  # Arguments still to come.
         # State of the argument being read; -1 means that its header is next.
         self._bulk_bytes = -1
         self._pieces: list[bytes] = []
@@ -156,25 +156,25 @@ class Parser:
                     self._pos = empty.end()
                     continue
                 if self._data[self._pos] != _STAR:
-                    step = self._inline(requests)
+                    is_complete = self._read_inline(requests)
                 elif try_fast_path:
                     try_fast_path = False
                     remaining = take_whole(self._data[self._pos :], requests)
                     self._pos = len(self._data) - remaining
                     continue
                 else:
-                    step = self._multibulk()
+                    is_complete = self._read_array_header()
             elif self._bulk_bytes < 0:
-                self._short_bulks()
-                step = self._bulk_header()
+                self._read_short_bulks()
+                is_complete = self._read_bulk_header()
             else:
-                step = self._bulk(requests)
-            if not step or (requests and not self.trusted):
+                is_complete = self._read_bulk(requests)
+            if not is_complete or (requests and not self.trusted):
                 break
         self._check_size()
 
-    def _multibulk(self) -> bool:
-        line = self._line(b"too big mbulk count string")
+    def _read_array_header(self) -> bool:
+        line = self._read_line(b"too big mbulk count string")
         if line is None:
             return False
         count = _parse_integer(line[1:])
@@ -183,16 +183,16 @@ class Parser:
         if not self.trusted and count > _UNAUTHENTICATED_MULTIBULK_MAX:
             raise ProtocolError(_UNAUTHENTICATED_COUNT)
         if count > 0:
-            self._args, self._args_bytes, self._missing = [], 0, count
+            self._args, self._args_bytes, self._missing_args = [], 0, count
         return True
 
-    def _short_bulks(self) -> None:
+    def _read_short_bulks(self) -> None:
         """Read short, complete arguments in a tight loop, as a request may have a
         million. The last one, and anything unusual, is left to the general code."""
         data, at, args = self._data, self._pos, self._args
         assert args is not None
         before = len(args)
-        limit = before + self._missing - 1
+        limit = before + self._missing_args - 1
         while len(args) < limit:
             start = data.find(b"\n", at, at + _SHORT_HEADER_BYTES) + 1
             size = _SHORT_HEADERS.get(data[at:start], -1)
@@ -202,11 +202,11 @@ class Parser:
             args.append(data[start:end])
             self._args_bytes += size + _ARGUMENT_OVERHEAD_BYTES
             at = end + 2
-        self._missing -= len(args) - before
+        self._missing_args -= len(args) - before
         self._pos = at
 
-    def _bulk_header(self) -> bool:
-        line = self._line(b"too big bulk count string")
+    def _read_bulk_header(self) -> bool:
+        line = self._read_line(b"too big bulk count string")
         if line is None:
             return False
         if line[:1] != b"$":
@@ -220,7 +220,7 @@ class Parser:
         self._bulk_bytes = size
         return True
 
-    def _bulk(self, requests: list[list[bytes]]) -> bool:
+    def _read_bulk(self, requests: list[list[bytes]]) -> bool:
         """Read what has arrived of an argument and its CRLF; True if it is complete."""
         needed = self._bulk_bytes + 2 - self._pieces_bytes
         start = self._pos
@@ -239,13 +239,13 @@ class Parser:
         self._args.append(argument)
         self._args_bytes += self._bulk_bytes + _ARGUMENT_OVERHEAD_BYTES
         self._bulk_bytes = -1
-        self._missing -= 1
-        if not self._missing:
+        self._missing_args -= 1
+        if not self._missing_args:
             requests.append(self._args)
             self._args = None
         return True
 
-    def _inline(self, requests: list[list[bytes]]) -> bool:
+    def _read_inline(self, requests: list[list[bytes]]) -> bool:
         start = self._pos
         end = self._data.find(b"\n", start, start + INLINE_BYTES_MAX + 1)
         if end < 0:
@@ -260,7 +260,7 @@ class Parser:
             requests.append(args)
         return True
 
-    def _line(self, too_big: bytes) -> bytes | None:
+    def _read_line(self, too_big: bytes) -> bytes | None:
         start = self._pos
         end = self._data.find(b"\r", start, start + LINE_BYTES_MAX + 1)
         if end < 0 and len(self._data) - start > LINE_BYTES_MAX:
