@@ -80,17 +80,19 @@ def send_reports(reports: Sequence[Report]) -> RoundTrips[None]:
     replies = yield from in_transaction(*writes, *reads)
     read_replies = iter(replies[len(writes) :])
     for join in joins:
-        ended = next(read_replies)
-        entry_id, stored = next(read_replies)
-        if not entry_id or has_succeeded(stored):
+        received = next(read_replies)
+        entry_id, step_record = next(read_replies)
+        if not entry_id or has_succeeded(step_record):
             yield from ask(("DEL", join.outcomes_key))
-        elif stored is None and ended >= join.size:  # Not after a handled ChildFailed.
+        elif (
+            step_record is None and received >= join.size
+        ):  # Not after a handled ChildFailed.
             yield from _wake_parent(join, entry_id)
 
 
 def _wake_parent(join: _Join, entry_id: str) -> RoundTrips[None]:
     key = join.parent_key
-    *_, ended, has_failed, is_unfinished = yield from in_transaction(
+    *_, received, has_failed, is_unfinished = yield from in_transaction(
         ("HINCRBY", key, "wakes", 1),
         *keep(key),
         ("HLEN", join.outcomes_key),
@@ -99,7 +101,7 @@ def _wake_parent(join: _Join, entry_id: str) -> RoundTrips[None]:
     )
     if not is_unfinished:  # The counter has made a new hash.
         yield from ask(("HDEL", key, "wakes"))
-    elif ended >= join.size:  # Or else the parent has come first.
+    elif received >= join.size:  # Or else the parent has come first.
         if has_failed:
             yield from _wake(("XDLQ", "REDRIVE", join.stream, GROUP, entry_id))
         else:
@@ -114,9 +116,9 @@ def wake_parents(parents: Iterable[Parent]) -> RoundTrips[None]:
         for parent in parents
     ]
     entries = yield [("HGET", join.parent_key, "entry") for join in joins]
-    ends = yield [("HEXISTS", join.parent_key, f"step:{join.step}") for join in joins]
+    ended = yield [("HEXISTS", join.parent_key, f"step:{join.step}") for join in joins]
     commands: list[Command] = []
-    for join, entry_id, has_ended in zip(joins, entries, ends, strict=True):
+    for join, entry_id, has_ended in zip(joins, entries, ended, strict=True):
         if isinstance(entry_id, str) and not has_ended:
             commands.append(("HINCRBY", join.parent_key, "wakes", 1))
             commands += keep(join.parent_key)
@@ -133,8 +135,8 @@ def send_signal(
     if any(result and status_of(result) != "FAILED" for result in results):
         return True
     if len(streams) > 1:
-        looks = [("HEXISTS", steps_key(one, job_id), "entry") for one in streams]
-        found = zip(streams, (yield from ask(*looks)), strict=True)
+        checks = [("HEXISTS", steps_key(one, job_id), "entry") for one in streams]
+        found = zip(streams, (yield from ask(*checks)), strict=True)
         streams = [one for one, has_begun in found if has_begun] or streams
     has_room = True
     for stream in streams:
