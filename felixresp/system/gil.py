@@ -18,6 +18,6 @@ def let_threads_run() -> None:
 
 def in_slices(items: Iterable[_T]) -> Iterator[list[_T]]:
     """Between two slices, a thread that waits gets the GIL. Pairs stay together."""
-    left = iter(items)
-    while some := list(islice(left, SLICE)):
-        yield some
+    iterator = iter(items)
+    while batch := list(islice(iterator, SLICE)):
+        yield batch
