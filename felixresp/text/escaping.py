@@ -154,25 +154,25 @@ def wrapped(text: str, columns: int) -> Sequence[str]:
     if not columns:
         return [text]
     lines = [""]
-    for rest in text.split(" "):
-        longer = f"{lines[-1]} {rest}" if lines[-1] else rest
+    for word in text.split(" "):
+        longer = f"{lines[-1]} {word}" if lines[-1] else word
         if width(longer) <= columns:
             lines[-1] = longer
             continue
         at = 0
-        while at < len(rest):
-            fitting = max(1, _fitting(rest[at:], columns))
-            lines.append(rest[at : at + fitting])
+        while at < len(word):
+            fitting = max(1, _fitting(word[at:], columns))
+            lines.append(word[at : at + fitting])
             at += fitting
     return [line for line in lines if line]
 
 
 def _fitting(text: str, columns: int) -> int:
     """Return the number of characters that fit in ``columns``."""
-    left = columns
+    free_columns = columns
     for count, char in enumerate(text[: columns * _MARKS_MAX]):
-        left -= _width(char)
-        if left < 0:
+        free_columns -= _width(char)
+        if free_columns < 0:
             return count
     return min(len(text), columns * _MARKS_MAX)
 

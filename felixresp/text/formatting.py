@@ -32,10 +32,10 @@ def rate(per_second: float) -> str:
 
 def age(ms: int, units: int = 2) -> str:
     """Format a duration in its largest units, as ``14 min 22 s``, omitting zeros."""
-    left = max(0, ms) // 1000
+    rest_s = max(0, ms) // 1000
     parts: list[tuple[int, str]] = []
     for seconds, name in _UNITS:
-        count, left = divmod(left, seconds)
+        count, rest_s = divmod(rest_s, seconds)
         if count or parts:
             parts.append((count, name))
     texts = [f"{count} {name}" for count, name in parts[:units] if count]
