@@ -167,8 +167,8 @@ def felixresp_url(felixresp_server: str, request: pytest.FixtureRequest) -> str:
         pytest.fail(_TWO_SERVERS, pytrace=False)
     address = urlsplit(felixresp_server)
     if address.password and _is_temporary(felixresp_server):
-        with ExitStack() as held, _failing_the_test():
-            _control(felixresp_server, held).send(("FLUSHALL",))
+        with ExitStack() as stack, _failing_the_test():
+            _control(felixresp_server, stack).send(("FLUSHALL",))
         return felixresp_server
     host_port = address.hostname, address.port
     with socket.create_connection(host_port, _TIMEOUT_S) as connection:
