@@ -36,12 +36,8 @@ class Call:
 
 def no_primary(shard: int) -> Call:
     call = Call(shard)
-    call.done, call.failed, call.sent, call.reply = (
-        True,
-        True,
-        False,
-        NO_PRIMARY % shard,
-    )
+    call.done = call.failed = True
+    call.sent, call.reply = False, NO_PRIMARY % shard
     return call
 
 

@@ -333,10 +333,9 @@ class Routing:
         may have lost its password."""
         client = self._client
         if self._auth_rechecked:
-            self._auth_rechecked = not self._send(
-                client.current_shard(), None, request, True
-            )
-            return not self._auth_rechecked
+            is_sent = self._send(client.current_shard(), None, request, True)
+            self._auth_rechecked = not is_sent
+            return is_sent
         if (link := client.switch_to(client.current_shard())) is not None:
             link.ask_for_report()
             self._auth_rechecked = True

@@ -89,7 +89,7 @@ class _Overview:
         self._page_size = min(self._end, COUNT_MAX)
 
     def run(self) -> Operation:
-        client, options = self._client, self._options
+        client = self._client
         ids = client.shards.ids
         calls = yield from self._ask_first()
         if (refusal := first_error(client, calls)) is not None:
@@ -98,9 +98,17 @@ class _Overview:
         for call in calls:
             answers[call.shard] = replies.fields(call.reply)
             yield ()
+        merged = yield from self._merge(answers, calls[0].shard)
+        if self._is_partial:
+            missing = [id_ for id_ in ids if id_ not in answers]
+            merged[b"missing-shards"] = fail_fast.shard_rows(client, missing)
+        return replies.map_of(merged, client.resp)
+
+    def _merge(self, answers: dict[int, _Fields], first_shard: int) -> Steps[_Fields]:
+        client, options = self._client, self._options
         merged: _Fields = {}
         queue_fields = (yield from self._by_queue(answers)) if options.by_queue else {}
-        for name in answers[calls[0].shard]:
+        for name in answers[first_shard]:
             values = [answer[name] for answer in answers.values() if name in answer]
             if name in queue_fields:
                 merged[name] = queue_fields[name]
@@ -117,10 +125,7 @@ class _Overview:
                 merged[name] = yield from self._merge_lists(answers, values)
             elif len(values) == len(answers):  # An older shard lacks newer totals.
                 merged[name] = _combine(name, values, client.resp)
-        if self._is_partial:
-            missing = [id_ for id_ in ids if id_ not in answers]
-            merged[b"missing-shards"] = fail_fast.shard_rows(client, missing)
-        return replies.map_of(merged, client.resp)
+        return merged
 
     def _ask_first(self) -> Steps[list[Call]]:
         client, options, request = self._client, self._options, self._request_from(0)
@@ -135,6 +140,17 @@ class _Overview:
         client, options = self._client, self._options
         key_shards: dict[bytes, int] = {}
         ranking = yield from _in_turns(self._rank(answers, key_shards))
+        rows = yield from self._fetch_ranked(ranking, key_shards)
+        counts = queue_counts(options, ranking)
+        return {name: encode(value, client.resp) for name, value in counts.items()} | {
+            name: replies.array([rows[key] for key in keys if key in rows])
+            for name, keys in ((b"rows", ranking.page), (b"worst", ranking.worst))
+        }
+
+    def _fetch_ranked(
+        self, ranking: Ranking, key_shards: dict[bytes, int]
+    ) -> Steps[_Fields]:
+        client = self._client
         requests: dict[int, list[bytes]] = {}
         for key in dict.fromkeys([*ranking.page, *ranking.worst]):
             requests.setdefault(key_shards[key], [*self._request, ROWS_OF]).append(key)
@@ -147,11 +163,7 @@ class _Overview:
                 rows[replies.text(replies.fields(row)[b"key"])] = row
                 if at % _ROWS_PER_TURN == 0:
                     yield ()
-        counts = queue_counts(options, ranking)
-        return {name: encode(value, client.resp) for name, value in counts.items()} | {
-            name: replies.array([rows[key] for key in keys if key in rows])
-            for name, keys in ((b"rows", ranking.page), (b"worst", ranking.worst))
-        }
+        return rows
 
     def _rank(
         self, answers: dict[int, _Fields], key_shards: dict[bytes, int]
@@ -169,10 +181,8 @@ class _Overview:
         self, answers: dict[int, _Fields], values: Sequence[bytes]
     ) -> Operation:
         merged: _Fields = {}
-        resp, sorts = (
-            self._client.resp,
-            {b"rows": self._options.sort, b"worst": b"state"},
-        )
+        resp = self._client.resp
+        sorts = {b"rows": self._options.sort, b"worst": b"state"}
         for name, each in replies.by_name(values).items():
             if name in sorts:
                 order = _list_order(sorts[name])
