@@ -2,9 +2,9 @@
  * changes, batches of entry IDs, and socket calls.
  *
  * Each function behaves like the Python function named in its comment, which runs when
- * this file is not compiled; tests/test_native.py gives both the same input. An entry
- * ID is one int, ms << 64 | seq. Everything runs under the GIL, which only wait()
- * releases.
+ * this file is not compiled; tests/test_native.py gives both the same input. The names
+ * after the colon are the arguments. An entry ID is one int, ms << 64 | seq. Everything
+ * runs under the GIL, which only wait() releases.
  */
 
 #define PY_SSIZE_T_CLEAN
@@ -19,12 +19,12 @@
 #endif
 #include <sys/socket.h>
 
-#define DIGITS_MAX 6       /* Larger numbers take the parser's slow path. */
+#define DIGITS_MAX 6       /* Longer counts and lengths take the parser's slow path. */
 #define PREALLOC_MAX 64    /* Longer requests are not preallocated. */
 #define ID_TEXT_MAX 20     /* Up to this length, neither part of an ID can overflow. */
 #define ID_BYTES 16
-#define EVENTS_MAX 256     /* The next wait reports the rest. */
-#define END_BYTES 4
+#define EVENTS_MAX 256     /* For one epoll_wait(); the next one reports the rest. */
+#define END_BYTES 4        /* An entry's end offset in a stream node's index. */
 #define LONG_WORD 255      /* From here on, a word's length takes four more bytes. */
 #define HASH_BITS 0x3FFFFFFF
 
@@ -92,7 +92,8 @@ make_id(uint64_t ms, uint64_t seq)
 static uint64_t cached_ms;
 static PyObject *cached_first, *cached_last;
 
-/* `number` may be NULL, after an exception. */
+/* Return operation(number, other). If `number` is NULL after an exception, so is the
+ * result. */
 static PyObject *
 apply_op(binaryfunc operation, PyObject *number, uint64_t other)
 {
@@ -113,6 +114,7 @@ cache_ms(uint64_t ms)
         Py_XDECREF(first);
         return -1;
     }
+
     Py_XDECREF(cached_first);
     Py_XDECREF(cached_last);
     cached_ms = ms, cached_first = first, cached_last = last;
@@ -136,20 +138,24 @@ read_id(PyObject *id, uint64_t *ms, uint64_t *seq)
         PyErr_SetString(PyExc_TypeError, "an entry ID is an int");
         return -1;
     }
+
     *ms = cached_ms;
     *seq = PyLong_AsUnsignedLongLongMask(id);
     if (cached_first != NULL && less_or_equal(id, cached_last) &&
         less_or_equal(cached_first, id))
         return 0;
+
     PyObject *high = apply_op(PyNumber_Rshift, id, 64);
     if (high == NULL)
         return -1;
-    /* The function for a long is much faster. */
+    /* PyLong_AsUnsignedLong is much faster, so use it where a long has 64 bits. */
     *ms = sizeof(long) == 8 ? PyLong_AsUnsignedLong(high) : PyLong_AsUnsignedLongLong(high);
     Py_DECREF(high);
     if (*ms == UINT64_MAX && PyErr_Occurred())
         return -1;
-    return *seq ? cache_ms(*ms) : 0; /* The first ID of a ms is often its only one. */
+
+    /* An ID with seq 0 is often the only one of its ms, so it is not worth caching. */
+    return *seq ? cache_ms(*ms) : 0;
 }
 
 static PyObject *
@@ -168,7 +174,7 @@ put_big(unsigned char *to, uint64_t value)
     memcpy(to, &value, 8);
 }
 
-/* Big-endian, so that the bytes sort as the IDs do. */
+/* Write an ID as 16 bytes, big-endian, so that the bytes sort as the IDs do. */
 static int
 put_id(unsigned char *to, PyObject *id)
 {
@@ -180,7 +186,7 @@ put_id(unsigned char *to, PyObject *id)
     return 0;
 }
 
-/* `ids` is a list or a tuple. */
+/* Write each ID of a list or a tuple. */
 static int
 put_ids(unsigned char *to, PyObject *ids)
 {
@@ -215,6 +221,7 @@ fill_index(PyObject *ids, PyObject *ends)
     PyObject *index = PyBytes_FromStringAndSize(NULL, size);
     if (index == NULL)
         return NULL;
+
     unsigned char *to = (unsigned char *)PyBytes_AS_STRING(index);
     for (Py_ssize_t i = 0; i < id_count; i++, to += ID_BYTES) {
         uint64_t ms, seq;
@@ -223,6 +230,7 @@ fill_index(PyObject *ids, PyObject *ends)
         put_little(to, seq, 8);
         put_little(to + 8, ms, 8);
     }
+
     for (Py_ssize_t i = 0; i < end_count; i++, to += END_BYTES) {
         unsigned long end = PyLong_AsUnsignedLong(PySequence_Fast_GET_ITEM(ends, i));
         if (end > UINT32_MAX) {
@@ -233,6 +241,7 @@ fill_index(PyObject *ids, PyObject *ends)
         put_little(to, end, END_BYTES);
     }
     return index;
+
 failed:
     Py_DECREF(index);
     return NULL;
@@ -246,6 +255,7 @@ encode_index(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
         PyErr_SetString(PyExc_TypeError, "encode_index takes IDs and ends");
         return NULL;
     }
+
     PyObject *ids = PySequence_Fast(args[0], "IDs are a sequence");
     PyObject *ends = ids ? PySequence_Fast(args[1], "ends are a sequence") : NULL;
     PyObject *index = ends ? fill_index(ids, ends) : NULL;
@@ -265,6 +275,7 @@ decode_index(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
             PyErr_SetString(PyExc_ValueError, "decode_index takes an index and its length");
         return NULL;
     }
+
     const unsigned char *id_at = (const unsigned char *)PyBytes_AS_STRING(args[0]);
     const unsigned char *end_at = id_at + ID_BYTES * count;
     PyObject *ids = PyList_New(count), *ends = PyList_New(count);
@@ -277,6 +288,7 @@ decode_index(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
         done = id != NULL && end != NULL;
         id_at += ID_BYTES, end_at += END_BYTES;
     }
+
     PyObject *both = done ? PyTuple_Pack(2, ids, ends) : NULL;
     Py_XDECREF(ids);
     Py_XDECREF(ends);
@@ -294,6 +306,7 @@ id_in_index(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
             PyErr_SetString(PyExc_ValueError, "id_in_index takes an index and a position in it");
         return NULL;
     }
+
     const unsigned char *at = (const unsigned char *)PyBytes_AS_STRING(args[0]);
     at += ID_BYTES * position;
     return make_id(get_little(at + 8, 8), get_little(at, 8));
@@ -317,6 +330,7 @@ parse_ids(PyObject *module, PyObject *args)
         PyErr_SetString(PyExc_TypeError, "parse_ids takes a list");
         return NULL;
     }
+
     Py_ssize_t count = PyList_GET_SIZE(args);
     PyObject *ids = PyList_New(count);
     const char *ms_text = NULL; /* Most IDs have the ms of the one before. */
@@ -326,6 +340,7 @@ parse_ids(PyObject *module, PyObject *args)
         PyObject *arg = PyList_GET_ITEM(args, i);
         if (!PyBytes_Check(arg) || PyBytes_GET_SIZE(arg) > ID_TEXT_MAX)
             goto unusual;
+
         const char *text = PyBytes_AS_STRING(arg), *at = text;
         const char *end = text + PyBytes_GET_SIZE(arg);
         if (ms_size && end - text > ms_size && !memcmp(text, ms_text, (size_t)ms_size))
@@ -336,6 +351,7 @@ parse_ids(PyObject *module, PyObject *args)
             goto unusual;
         if (!read_part(&at, end, &seq) || at != end)
             goto unusual;
+
         PyObject *id = make_id(ms, seq);
         if (id == NULL)
             Py_CLEAR(ids);
@@ -343,12 +359,13 @@ parse_ids(PyObject *module, PyObject *args)
             PyList_SET_ITEM(ids, i, id);
     }
     return ids;
+
 unusual:
     Py_DECREF(ids);
     Py_RETURN_NONE;
 }
 
-/* engine.ids.set_each: of, ids, value */
+/* engine.ids.set_each: mapping, ids, value */
 static PyObject *
 set_each(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
@@ -362,7 +379,7 @@ set_each(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     Py_RETURN_NONE;
 }
 
-/* engine.ids.delete_each: of, ids */
+/* engine.ids.delete_each: mapping, ids */
 static PyObject *
 delete_each(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
@@ -432,6 +449,7 @@ encode_entry(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
         PyErr_SetString(PyExc_TypeError, "encode_entry takes bytes and a list of them");
         return NULL;
     }
+
     PyObject *entry = PyBytes_FromStringAndSize(NULL, size);
     if (entry == NULL)
         return NULL;
@@ -443,7 +461,7 @@ encode_entry(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 }
 
 /* Move *at over a header line, and over the text too if it is a bulk string's. Returns
- * the line's number, or -1 if that leads beyond `end`. */
+ * the bulk string's size, 0 for another line, or -1 if the item does not fit before `end`. */
 static Py_ssize_t
 skip_item(const char **at, const char *end)
 {
@@ -453,6 +471,7 @@ skip_item(const char **at, const char *end)
     int is_bulk = *(*at)++ == '$';
     if (!read_part(at, end, &number) || number > INT64_MAX / 2)
         return -1;
+
     uint64_t size = is_bulk ? number + 4 : 2;
     if (size > (uint64_t)(end - *at))
         return -1;
@@ -468,10 +487,13 @@ value_of(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
         PyErr_SetString(PyExc_TypeError, "value_of takes an entry and a name");
         return NULL;
     }
+
     const char *at = PyBytes_AS_STRING(args[0]), *end = at + PyBytes_GET_SIZE(args[0]);
-    int headers = 0; /* The pair, the ID and the number of fields. */
+    /* Skip three items: the entry's array header, its ID, and its fields' array header. */
+    int headers = 0;
     while (headers < 3 && skip_item(&at, end) >= 0)
         headers++;
+
     Py_ssize_t size;
     while (headers == 3 && (size = skip_item(&at, end)) >= 0) {
         int is_found = size == PyBytes_GET_SIZE(args[1]) &&
@@ -494,7 +516,7 @@ spread(PyObject *module, PyObject *member)
     return hash == -1 ? NULL : PyLong_FromLong((long)(hash >> 16 & HASH_BITS));
 }
 
-/* engine.keys.hyperloglog.murmur64a */
+/* engine.strings.hyperloglog.murmur64a */
 static PyObject *
 murmur64a(PyObject *module, PyObject *element)
 {
@@ -503,6 +525,7 @@ murmur64a(PyObject *module, PyObject *element)
     Py_ssize_t left;
     if (PyBytes_AsStringAndSize(element, &text, &left) < 0)
         return NULL;
+
     const unsigned char *from = (const unsigned char *)text;
     uint64_t state = 0xADC83B19 ^ (uint64_t)left * factor;
     for (; left >= 8; from += 8, left -= 8) {
@@ -511,6 +534,7 @@ murmur64a(PyObject *module, PyObject *element)
     }
     if (left)
         state = (state ^ get_little(from, (int)left)) * factor;
+
     state = (state ^ state >> 47) * factor;
     return PyLong_FromUnsignedLongLong(state ^ state >> 47);
 }
@@ -531,9 +555,11 @@ words_behind(Py_ssize_t head_size, PyObject *words)
         PyErr_SetString(PyExc_TypeError, "words are a list of bytes, each under 4 GiB");
         return NULL;
     }
+
     PyObject *packed = PyBytes_FromStringAndSize(NULL, total);
     if (packed == NULL)
         return NULL;
+
     unsigned char *to = (unsigned char *)PyBytes_AS_STRING(packed) + head_size;
     for (Py_ssize_t i = 0; i < count; i++) {
         PyObject *word = PyList_GET_ITEM(words, i);
@@ -571,10 +597,12 @@ pack_appended(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     uint64_t size = PyLong_AsUnsignedLongLong(args[3]);
     if (PyErr_Occurred())
         return NULL;
+
     Py_ssize_t length = PyBytes_GET_SIZE(args[5]);
     PyObject *packed = PyBytes_FromStringAndSize(NULL, 42 + length);
     if (packed == NULL)
         return NULL;
+
     unsigned char *to = (unsigned char *)PyBytes_AS_STRING(packed);
     to[0] = (unsigned char)kind;
     put_little(to + 1, stream, 8);
@@ -600,6 +628,7 @@ pack_edited(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     uint64_t kind = PyLong_AsUnsignedLongLong(args[0]);
     uint64_t target = PyLong_AsUnsignedLongLong(args[1]);
     uint64_t operation = PyLong_AsUnsignedLongLong(args[2]);
+
     PyObject *packed = PyErr_Occurred() ? NULL : words_behind(18, args[3]);
     if (packed != NULL) {
         unsigned char *to = (unsigned char *)PyBytes_AS_STRING(packed);
@@ -624,6 +653,7 @@ pack_listed(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     PyObject *ids = PyErr_Occurred() ? NULL : PySequence_Fast(args[2], "IDs are a sequence");
     if (ids == NULL)
         return NULL;
+
     Py_ssize_t count = PySequence_Fast_GET_SIZE(ids);
     PyObject *packed = PyBytes_FromStringAndSize(NULL, 13 + ID_BYTES * count);
     if (packed != NULL) {
@@ -647,18 +677,20 @@ pack_delivered(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
         PyErr_SetString(PyExc_TypeError, "pack_delivered takes eleven arguments");
         return NULL;
     }
+
     Py_ssize_t count = PyList_GET_SIZE(args[9]), size = PyBytes_GET_SIZE(args[10]);
     Py_ssize_t ids_size = ID_BYTES * count;
     PyObject *packed = PyBytes_FromStringAndSize(NULL, 81 + ids_size + size);
     if (packed == NULL)
         return NULL;
+
     unsigned char *to = (unsigned char *)PyBytes_AS_STRING(packed);
     to[0] = (unsigned char)PyLong_AsUnsignedLongLong(args[0]);
     put_little(to + 1, PyLong_AsUnsignedLongLong(args[1]), 8);
     put_little(to + 9, PyLong_AsUnsignedLongLong(args[2]), 8);
     put_little(to + 33, PyLong_AsUnsignedLongLong(args[4]), 8);
     put_little(to + 41, PyLong_AsUnsignedLongLong(args[5]), 8);
-    put_little(to + 49, PyLong_AsUnsignedLongLongMask(args[6]), 8); /* Signed. */
+    put_little(to + 49, PyLong_AsUnsignedLongLongMask(args[6]), 8); /* May be negative. */
     put_little(to + 57, PyLong_AsUnsignedLongLongMask(args[7]), 8);
     put_little(to + 65, PyLong_AsUnsignedLongLong(args[8]), 8);
     put_little(to + 73, (uint64_t)size, 4);
@@ -705,7 +737,8 @@ make_command(const char *from, Py_ssize_t size)
     return PyBytes_FromStringAndSize(from, size);
 }
 
-/* `position` 0 is the first argument after the command. */
+/* Make an argument's bytes, or reuse the previous request's object for a repeated name.
+ * `position` 0 is the first argument after the command. */
 static PyObject *
 make_argument(PyObject *command, Py_ssize_t position, const char *from, Py_ssize_t size)
 {
@@ -727,6 +760,7 @@ read_request(const char **at, const char *end)
     Py_ssize_t count = read_number(at, end);
     if (count <= 0)
         return NULL;
+
     PyObject *request = PyList_New(count <= PREALLOC_MAX ? count : 0);
     for (Py_ssize_t i = 0; request != NULL && i < count; i++) {
         if (*at >= end || **at != '$')
@@ -736,6 +770,7 @@ read_request(const char **at, const char *end)
         if (size < 0 || end - *at < size + 2 || (*at)[size] != '\r' ||
             (*at)[size + 1] != '\n')
             goto incomplete;
+
         PyObject *arg = i ? make_argument(PyList_GET_ITEM(request, 0), i - 1, *at, size)
                            : make_command(*at, size);
         *at += size + 2;
@@ -750,6 +785,7 @@ read_request(const char **at, const char *end)
         }
     }
     return request;
+
 incomplete:
     Py_DECREF(request);
     return NULL;
@@ -763,6 +799,7 @@ take_whole(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
         PyErr_SetString(PyExc_TypeError, "take_whole takes bytes and a list");
         return NULL;
     }
+
     const char *at = PyBytes_AS_STRING(args[0]), *end = at + PyBytes_GET_SIZE(args[0]);
     const char *taken = at;
     while (at < end && *at == '*') {
@@ -772,6 +809,7 @@ take_whole(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
                 return NULL;
             break;
         }
+
         int failed = PyList_Append(args[1], request);
         Py_DECREF(request);
         if (failed)
@@ -785,7 +823,8 @@ take_whole(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 
 #define LINE_BYTES 64
 
-/* A prefetch cannot fail, whatever is at the address. */
+/* Prefetch an object's first cache lines. Going past its end is safe: a prefetch never
+ * faults. */
 static int
 fetch(PyObject *object, void *lines)
 {
@@ -794,8 +833,9 @@ fetch(PyObject *object, void *lines)
     return 0;
 }
 
-/* holder, lines. Prefetches that many cache lines of each object that the holder refers
- * to; reading an object's size would stall on it. Only a hint, so it has no Python twin. */
+/* prefetch(holder, lines): prefetch so many cache lines of each object that `holder`
+ * refers to. The caller gives the number, because reading an object's size would be the
+ * very cache miss to avoid. This is only a hint, so it has no Python version. */
 static PyObject *
 prefetch(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
@@ -830,6 +870,7 @@ list_events(const struct epoll_event *events, int count)
             Py_CLEAR(list);
             break;
         }
+
         PyTuple_SET_ITEM(pair, 0, descriptor);
         PyTuple_SET_ITEM(pair, 1, event);
         PyList_SET_ITEM(list, i, pair);
@@ -851,6 +892,7 @@ wait_events(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     long at_most = PyLong_AsLong(args[2]);
     if (PyErr_Occurred())
         return NULL;
+
     int wait_ms = timeout_ms < INT_MAX ? (int)timeout_ms : INT_MAX;
     wait_ms += wait_ms < timeout_ms && wait_ms < INT_MAX; /* Round up. */
     int count;
@@ -858,6 +900,7 @@ wait_events(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     count = epoll_wait(epoll, events, at_most < EVENTS_MAX ? (int)at_most : EVENTS_MAX,
                        wait_ms);
     Py_END_ALLOW_THREADS
+
     if (count < 0 && errno != EINTR)
         return PyErr_SetFromErrno(PyExc_OSError);
     if (count < 0 && PyErr_CheckSignals() < 0)
@@ -879,6 +922,7 @@ receive(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     size_t size = PyLong_AsSize_t(args[1]);
     if (PyErr_Occurred())
         return NULL;
+
     ssize_t got;
     while ((got = recv(descriptor, buffer, Py_MIN(size, sizeof buffer), 0)) < 0) {
         if (errno != EINTR)
@@ -901,6 +945,7 @@ transmit(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     int descriptor = (int)PyLong_AsLong(args[0]);
     if (PyErr_Occurred() || PyObject_GetBuffer(args[1], &data, PyBUF_SIMPLE) < 0)
         return NULL;
+
     ssize_t sent;
     while ((sent = send(descriptor, data.buf, (size_t)data.len, 0)) < 0) {
         if (errno == EINTR && PyErr_CheckSignals() == 0)
