@@ -14,8 +14,8 @@ shard sends a *report* of the link's session (protocol/router_link.py). The rule
   CLIENT REPLY OFF. A report marks the last reply, and the next request waits for it.
   Further subscriptions do not wait, because a PUBLISH must not overtake them. They
   share the next report.
-- A refusal. The shard sends the router's error, so that the error keeps its place among
-  the replies, and aborts a MULTI.
+- A request that the router refuses. The router has a shard send the error, so that the
+  error keeps its place among the replies, and aborts a MULTI.
 - MULTI before its first key. It begins at the database's shard. If the key lies
   elsewhere, the queued requests move there.
 - A blocking pop. Nothing follows it on the link until the client's socket has its

@@ -17,7 +17,7 @@ from felixresp.system.file_limit import raise_file_limit
 from felixresp.system.liveness import set_unready, watch_loop
 from felixresp.system.systemd import notify_ready, ping_watchdog
 
-_FILES_PER_CLIENT = 65  # Its socket, and a link to each of the most shards.
+_FILES_PER_CLIENT = 65  # Its socket, and a link to each of at most 64 shards.
 
 
 async def _serve(child: Child) -> None:
@@ -27,8 +27,10 @@ async def _serve(child: Child) -> None:
     watch_loop()
     collect_daily()
     raise_file_limit(settings.maxclients * _FILES_PER_CLIENT)
+
     certificates = None
-    if settings.tls_port:  # The supervisor logs faulty links.
+    # The supervisor warns if other servers would refuse the certificate.
+    if settings.tls_port:
         certificates = Certificates(settings, logs_links=False)
     router = Router(loop, settings, child.secret, child.map, certificates)
     child.follow(router.follow)
@@ -48,10 +50,12 @@ async def _serve(child: Child) -> None:
     loop.add_signal_handler(signal.SIGHUP, reload)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stopped.set)
+
     gc.freeze()
     router.listen(child.listeners)
     set_unready("")
     notify_ready("routing")
+
     await stopped.wait()
     await router.stop()
 

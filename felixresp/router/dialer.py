@@ -45,8 +45,11 @@ class _Opened(NamedTuple):
 
 
 def primary_address(shard: Shard) -> tuple[str, int]:
-    """Its port is 0 if the shard has no process. A process's ID would not do: the map
-    may lag behind a restart."""
+    """The host and port of the shard's primary; the port is 0 if it has no process.
+
+    Primaries are compared by address, not by ID: after a restart the map may still have
+    the old ID.
+    """
     return (
         (shard.processes[0].host, shard.processes[0].port)
         if shard.processes
@@ -81,18 +84,22 @@ class Dialer:
         self._probe_preamble = make_preamble(
             router.secret, _LOOPBACK, _PLAIN, _LOOPBACK, ROUTER
         )
-        self._retrying: dict[int, asyncio.Event] = {}  # By shard; set when it ends.
+        # By shard: an event that is set when the one link that retries has stopped.
+        self._retrying: dict[int, asyncio.Event] = {}
         make_queue = partial(LinkQueue, has_tls=certificates is not None)
         self._queues: defaultdict[int, LinkQueue] = defaultdict(make_queue)
 
     async def probe(self, shard: int) -> None:
-        """Return once the shard's primary answers a request, if only with an error.
-        That waits for its commits, as a greeting does not."""
+        """Return once the shard's primary answers a PING, if only with an error.
+
+        A greeting would not do: unlike a reply, it is sent even while commits stall.
+        """
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(HOLD_S):
                     opened = await self._try_once(shard, _PROBE)
-                self._router.health.note_probe(shard)  # Also if its handshake failed.
+                # Also if the probe could not be sent.
+                self._router.health.note_probe(shard)
                 if opened is not None:
                     opened.sock.close()
                     if not opened.greeting.startswith(b"-BUSY"):
@@ -100,13 +107,15 @@ class Dialer:
             await asyncio.sleep(_RETRY_S)
 
     async def open(self, link: Link) -> None:
-        """Tell the link's client of the outcome: within 4 s, unless in a crowd."""
+        """Open the link, and tell its client the outcome. That takes at most HOLD_S,
+        unless many other links are queued for the same shard."""
         client, opened = link.client, None
         slots, queue = self._slots(link), self._queues[link.shard]
         with suppress(TimeoutError):
             opened = await queue.run(partial(self._keep_trying, link, slots), HOLD_S)
         if opened is not None:
             queue.note_answer()
+
         link.connecting = None
         try:
             if opened is None and self._slots(link) != slots:
@@ -132,7 +141,8 @@ class Dialer:
         return shard.first_slot, shard.last_slot
 
     async def _keep_trying(self, link: Link, slots: tuple[int, int]) -> _Opened | None:
-        """None if the shard was split meanwhile: the request may belong elsewhere."""
+        """Connect, and retry until the shard answers. Return None if it was split
+        meanwhile, since the request may now belong elsewhere."""
         own_event: asyncio.Event | None = None
         try:
             while self._slots(link) == slots:
@@ -140,6 +150,7 @@ class Dialer:
                 if event is not None and event is not own_event:
                     await event.wait()
                     continue
+
                 shard = self._shard(link)
                 if shard.processes and (
                     opened := await self._try_once(
@@ -148,6 +159,7 @@ class Dialer:
                 ):
                     link.address = primary_address(shard)
                     return opened
+
                 if link.shard not in self._retrying:
                     own_event = self._retrying[link.shard] = asyncio.Event()
                 await asyncio.sleep(_RETRY_S)
@@ -157,11 +169,13 @@ class Dialer:
         return None
 
     async def _try_once(self, id_: int, opening: bytes) -> _Opened | None:
-        """Wait for a busy primary, but not for one that the map no longer names."""
+        """Connect once; None on failure. Wait for a busy primary, but not for one that
+        the map no longer names."""
         router = self._router
         shard = router.shards.map.by_id[id_]
         if not shard.processes:
             return None
+
         with suppress(OSError):  # Includes TimeoutError.
             async with asyncio.timeout(None) as timeout:
                 with closing(_MapWatch(router, shard, timeout)):
@@ -177,14 +191,19 @@ class Dialer:
         return make_preamble(secret, client.address, kind, client.local_address, last)
 
     async def _connect(self, shard: Shard, opening: bytes) -> _Opened:
-        """Raises OSError unless a greeting or an error comes: a standby, and a shard
-        with other slots, close the connection."""
+        """Connect to the shard's primary and send ``opening``.
+
+        Raises OSError unless a greeting or an error reply comes. A standby, and a shard
+        with other slots, just close the connection.
+        """
         router, shard_map = self._router, self._router.shards.map
         host, port = shard_map.host_of(shard, self._own_host), shard.processes[0].port
         is_local, certificates = shard_map.is_local(shard), self._certificates
+
         sock = None
         if certificates is not None and is_local:
             sock = connect_local(host, port, can_use_tls=certificates.suit_links)
+
         with ExitStack() as stack:
             if sock is not None:
                 stack.enter_context(sock)
@@ -197,6 +216,7 @@ class Dialer:
                 if not is_local:
                     watch_link(sock, router.settings.tcp_keepalive)
                 await router.loop.sock_connect(sock, (host, port))
+
             opened = await self._exchange(shard.id, sock, certificates, opening)
             stack.pop_all()
         return opened
@@ -226,11 +246,14 @@ class Dialer:
         await send(opening if tls is None else tls.encrypt(opening))
         if is_probe:
             health.note_probe(shard)
+
         reply = b""
         while not reply.endswith(b"\r\n") or (is_probe and reply == GREETING):
             data = await receive()
             if not data or len(reply) > _GREETING_BYTES_MAX:
                 raise ConnectionResetError
             reply += data if tls is None else tls.decrypt(data)
-        # A server without --shards greets before it applies protected mode.
+
+        # A server without --shards greets before it applies protected mode, so an error
+        # may follow the greeting.
         return _Opened(sock, tls, reply.removeprefix(GREETING) or GREETING)

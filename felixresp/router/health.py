@@ -1,7 +1,7 @@
 """Which shards do not answer, so that requests that have a choice can go elsewhere.
 
-A shard is late once a prompt answer is overdue, until it has answered a probe. It is
-down if that takes long too. Neither keeps a request for its own keys from it.
+A shard is *late* once a prompt answer is overdue, until it has answered a probe. It is
+*down* once it has been late for _DOWN_S. Requests for its own keys still go to it.
 """
 
 from __future__ import annotations
@@ -18,36 +18,39 @@ if TYPE_CHECKING:
 
 _TICK_S: Final = 0.1
 _LATE_S: Final = 0.25
-_DOWN_S: Final = 0.6  # After it became late.
+_DOWN_S: Final = 0.6  # A shard is down once it has been late for this long.
 
 
 class Health:
-    """``probe`` returns when the shard has answered."""
+    """Tracks the late shards. ``probe`` returns when a shard has answered."""
 
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
         probe: Callable[[int], Coroutine[Any, Any, None]],
     ) -> None:
-        self.late: dict[int, float] = {}  # By shard: since when.
+        self.late: dict[int, float] = {}  # When each late shard became late.
         self._loop = loop
         self._probe = probe
         self._probes: dict[int, asyncio.Task[None]] = {}
         self._watched: set[Client] = set()
-        self._probed_s: dict[int, float] = {}  # By late shard: its first probe.
+        self._probed_s: dict[int, float] = {}  # When each late shard was first probed.
 
     def is_down(self, shard: int) -> bool:
         return shard in self.late and seconds() - self.late[shard] >= _DOWN_S
 
     def note_sign_of_life(self, shard: int, opened_s: float) -> None:
-        """The shard has answered on a link that began to open at ``opened_s``. While it
-        works through a crowd that is ahead of the probe, it is only late. Later links
-        prove nothing: a shard whose commits stall still greets them."""
+        """Note an answer on a link that began to open at ``opened_s``.
+
+        A shard that still works through the links that came before the probe is late,
+        but not down. Later links prove nothing: a shard whose commits stall still
+        greets them.
+        """
         if shard in self.late and opened_s <= self._probed_s.get(shard, inf):
             self.late[shard] = seconds()
 
     def note_probe(self, shard: int) -> None:
-        """A probe was sent, or has failed."""
+        """Note that a probe was sent, or has failed."""
         self._probed_s.setdefault(shard, seconds())
 
     def watch(self, client: Client) -> None:
@@ -65,6 +68,7 @@ class Health:
                 if now_s - link.asked_s >= _LATE_S:
                     link.asked_s = now_s
                     self.suspect(link.shard)
+
             if awaited and not client.closed:
                 self.watch(client)
             client.tick()

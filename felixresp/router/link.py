@@ -1,7 +1,10 @@
 """A link: one client's connection to one shard.
 
 Replies are counted and passed on as they arrive. Where their number is unknown, as for
-SUBSCRIBE, the router asks for a report, which follows the last of them.
+SUBSCRIBE, the router asks the shard for a report of the connection's state. The report
+comes after the last reply, so it marks their end.
+
+A call is a request of the router's own: its reply goes to the router, not the client.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ if TYPE_CHECKING:
 
 _READ_BYTES: Final = 64 * 1024
 _SHORT: Final = 512
-# Each ends the preceding line.
+# RESP headers for lengths below _SHORT. A bulk header also ends the line before it.
 _BULK_HEADERS: Final[list[bytes]] = [b"\r\n$%d\r\n" % size for size in range(_SHORT)]
 _ARRAY_HEADERS: Final[list[bytes]] = [b"*%d" % count for count in range(_SHORT)]
 _BROKEN: Final = b"-TRYAGAIN the link to shard %d broke; the command may have run\r\n"
@@ -43,29 +46,35 @@ class Link(Peer):
         super().__init__(client.router.poller, _READ_BYTES)
         self.client = client
         self.shard = shard
-        self.address = ("", 0)  # Of the shard's server.
+        self.address = ("", 0)  # The host and port of the shard's server.
         self.connecting: Task[None] | None = None
         self.ready = False
-        self.transparent = False  # To a server without --shards: bytes are only copied.
+        self.transparent = False  # The server has no --shards: only copy bytes.
         self.report = Report()
-        self.session: Session | None = None  # What the shard has.
+        self.session: Session | None = None  # The session as the shard knows it.
+
         self.replies_due = 0
         self.report_due = False
-        self.unreported = False  # No count or report covers the last requests.
+        # Requests were sent whose replies are not counted, and no report follows them.
+        self.unreported = False
         self.calls: deque[Call] = deque()
-        self.may_block = False  # Said of the requests that are under way.
-        self.used = False  # It carried more than a session's setup.
-        self.confirm_step = 0  # When the last pop's grace ends; 0 if it is confirmed.
+        self.may_block = False  # A request that is under way may block.
+        self.used = False  # The link has carried more than the session's setup.
+        # The step of the router's timer that confirms the last pop; 0 if none is due.
+        self.confirm_step = 0
         self.deferred = b""  # Output that waits for the end of another link's frame.
-        self.idle = False  # It has reached ``timeout`` since its last request.
-        self.asked_s = 0.0  # Since when a prompt answer is due; 0 if none is.
+        self.idle = False  # The link has had no request for ``timeout`` seconds.
+        # When the shard was asked something that it should answer at once, or 0.
+        self.asked_s = 0.0
         # All requests under way, if another shard could answer them as well.
         self.repeatable: list[list[bytes]] | None = None
-        self._stale_reports = 0  # Their requests were taken back, or others followed.
+        # Coming reports to ignore: their requests were rerouted, or a newer one is due.
+        self._stale_reports = 0
+
         self._out: list[bytes] = []
         self._frames = Frames()
-        self._leftover = b""
-        self._frame_parts: list[bytes] = []
+        self._leftover = b""  # An incomplete header at the end of the last read.
+        self._frame_parts: list[bytes] = []  # A frame for the router, so far.
 
     @property
     def busy(self) -> bool:
@@ -79,6 +88,7 @@ class Link(Peer):
 
     @property
     def is_behind(self) -> bool:
+        """Whether the shard has yet to answer a call that was abandoned."""
         return len(self.calls) > 0 and self.calls[0].abandoned
 
     @property
@@ -112,15 +122,19 @@ class Link(Peer):
         self.put([self.client.router.mark, *words])
 
     def ask_for_report(self) -> None:
-        """The new report replaces one that is due."""
+        """Queue a request for a report. If an earlier one is due, it is ignored."""
         self._stale_reports += self.report_due
         self.send_control(REPORT)
         self.report_due, self.unreported = True, False
 
     def put_unawaited(self, request: list[bytes]) -> None:
-        """Queue a request without a wait for the last one's report. The next report is
-        asked for when that one comes, as each costs the shard more than a request."""
-        if self.client.unsent_bytes:  # A reply behind unread output is not late.
+        """Queue a request without waiting for the report on the previous one.
+
+        A report costs the shard more than a request does. So if one is due, the next is
+        asked for only when it arrives, and covers all requests since.
+        """
+        # If the client is slow to read, a missing reply is not the shard's fault.
+        if self.client.unsent_bytes:
             self.asked_s = 0.0
         self.repeatable = None
         self.put(request)
@@ -153,17 +167,20 @@ class Link(Peer):
         return True
 
     def expect_answer(self) -> None:
+        """Have the shard marked as late unless it answers soon."""
         if not self.asked_s:
             self.asked_s = seconds()
             self.client.router.health.watch(self.client)
 
     def withdraw_repeatable(self) -> list[list[bytes]]:
-        """Return the repeatable requests. Their replies will be dropped."""
+        """Give up the requests that another shard can answer, and return them. This
+        shard's replies to them will be dropped."""
         requests, self.repeatable = self.repeatable or [], None
         for _ in requests:
             call = Call(self.shard)
             call.abandoned = True
             self.calls.append(call)
+
         if self.report_due:
             self._stale_reports += 1
             self.session = None
@@ -188,10 +205,12 @@ class Link(Peer):
     def on_data(self, data: bytes) -> None:
         client = self.client
         if self.asked_s:
-            if self.repeatable and data.startswith(b"-BUSY"):  # With another's script.
+            # The shard is busy with another client's script: try a different shard.
+            if self.repeatable and data.startswith(b"-BUSY"):
                 client.router.health.suspect(self.shard)
                 client.tick()
             self.asked_s, self.repeatable = 0.0, None
+
         if self.transparent:
             client.write(data)
         else:
@@ -201,11 +220,12 @@ class Link(Peer):
     def _split_frames(self, data: bytes) -> None:
         """Pass frames to the client, except those that are for the router."""
         frames, client = self._frames, self.client
-        at = done = 0
+        at = done = 0  # Data before ``done`` is forwarded or collected.
         size = len(data)
         while at < size:
             start = at
             at = frames.scan(data, at)
+
             if self._is_for_router():
                 if start > done:
                     client.forward(self, data[done:start], False)
@@ -219,18 +239,22 @@ class Link(Peer):
                 self.replies_due -= 1
             if frames.missing or self.closed:
                 break
+
         self._leftover = data[at:] if at < size else b""
         if at > done:
             whole = at - done == size
             client.forward(self, data if whole else data[done:at], frames.missing > 0)
 
     def _is_for_router(self) -> bool:
+        """Whether the current frame is the reply to a call, or one of the shard's own
+        lines, such as a report, which begin with a null byte."""
         kind = self._frames.kind
         return kind == 0 or (kind != PUSH and len(self.calls) > 0)
 
     def _handle_router_frame(self) -> None:
         frame = b"".join(self._frame_parts)
         self._frame_parts = []
+
         if frame == DISMISSED:
             self.client.dismiss()
         elif frame == IDLE:
@@ -248,15 +272,16 @@ class Link(Peer):
             call = self.calls.popleft()
             call.reply, call.done = frame, True
 
-    # --- its end
+    # --- closing
 
     def set_reading(self, reading: bool) -> None:
-        """What a shard has sent before it hung up is read in any case: its end may be
-        the client's too."""
+        """Pause or resume reading, but never pause once the shard has hung up: its last
+        bytes, or the end of the link, may mean that the client must be closed too."""
         super().set_reading(reading or self.hung_up)
 
     def shut_down(self) -> None:
-        """No report can be asked for afterwards, so an outdated one is replaced now."""
+        """Close the sending side. No report can be asked for after that, so if the one
+        that is due does not cover all requests, ask for another first."""
         if self.unreported and self.report_due:
             self.ask_for_report()
             self.flush()
@@ -282,8 +307,12 @@ class Link(Peer):
         if self.connecting is not None:
             self.connecting.cancel()
             self.connecting = None
+
+        # Confirm before closing, or the shard would put back an element that the client
+        # has popped, and deliver it twice.
         self.confirm()
         self.close_socket()
+
         for call in self.calls:
             call.done = call.failed = True
             call.sent = self.ready

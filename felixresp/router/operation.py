@@ -1,8 +1,8 @@
 """What an operation over several shards works with. It does no I/O itself.
 
-An operation is a generator. It asks shards through its caller, yields the calls of
-which it needs one to be done, and returns the client's reply. If it yields no call, it
-goes on after the other clients' turns.
+An operation is a generator. It sends requests to shards through its Caller, and returns
+the client's reply. To wait, it yields calls, and is resumed once any of them is done.
+If it yields no call, it is resumed after the other clients' turns.
 """
 
 from __future__ import annotations
@@ -15,7 +15,9 @@ from felixresp.slots import hash_slot
 
 HOLD_S: Final = 4.0  # Wait for a primary; most clients time out after 5 s.
 NO_PRIMARY: Final = b"-TRYAGAIN shard %d has no owner that answers\r\n"
-FAILS_FAST: Final = "fails fast"  # In a client's notes: see fanout/fail_fast.py.
+# A key in a client's notes: the client prefers an error to waiting for a shard that is
+# down.
+FAILS_FAST: Final = "fails fast"
 
 
 class Call:
@@ -51,7 +53,7 @@ def all_of(calls: Iterable[Call]) -> Generator[Sequence[Call], None, None]:
 
 
 class Shards:
-    """The IDs of the shards, by what they have."""
+    """Finds the ID of the shard that has a slot, a key or a database."""
 
     def __init__(self, shard_map: ShardMap) -> None:
         self.map = shard_map
@@ -107,14 +109,16 @@ class Caller(Protocol):
         ...
 
     def tick(self, awaited: Iterable[Call] = ()) -> Call:
-        """A call that is done in a moment. A shard becomes late if it leaves one of the
-        ``awaited`` calls unanswered for a few of them."""
+        """Return a call that is done at the next health check, to wait with a timeout.
+        A shard becomes late if an ``awaited`` call stays unanswered for a few
+        checks."""
         ...
 
     def now_s(self) -> float: ...
 
     def is_late(self, shard: int) -> bool:
-        """See health.py, also for ``is_down``."""
+        """Whether a prompt answer of the shard is overdue. If that lasts, the shard
+        ``is_down``."""
         ...
 
     def is_down(self, shard: int) -> bool: ...

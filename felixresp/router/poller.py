@@ -47,10 +47,15 @@ class Poller:
         loop.selector.sockets = self
 
     def run_turns(self, timeout_s: float | None) -> bool:
-        """Run turns until asyncio has work; return True if a descriptor of its own is
-        ready. Sockets are opened only there, so no event meets a reused descriptor."""
+        """Run turns until asyncio has work; return True if one of its descriptors is
+        ready.
+
+        Only asyncio's callbacks open sockets. So within a turn, an event for a closed
+        socket cannot reach a new one with the same descriptor.
+        """
         due_s = 0.0 if timeout_s is None else seconds() + timeout_s
         self.wakeup_requested = False
+
         while events := self._wait(self.epoll, timeout_s, _EVENTS_MAX):
             asyncio_ready = False
             for fd, event in events:
@@ -62,6 +67,7 @@ class Poller:
                     except Exception:  # One client's failure must not affect others.
                         log_exception()
                         peer.on_bug()
+
             if asyncio_ready or self.wakeup_requested:
                 return asyncio_ready
             if timeout_s is not None:
@@ -80,10 +86,11 @@ class Peer:
         self._tls: TLSSession | None = None
         self._fd = -1
         self._events = _IN
+
         self.read_bytes = read_bytes
         self.unsent = bytearray()
         self.unsent_bytes = 0
-        self.hung_up = False  # It sends no more, but there may be input left to read.
+        self.hung_up = False  # The peer sends no more, but input may be left to read.
         self.at_eof = False
         self.closed = False
 
@@ -91,7 +98,7 @@ class Peer:
         raise NotImplementedError
 
     def on_change(self) -> None:
-        """Output has left, or the peer has hung up."""
+        """Called when buffered output has been sent, or the peer has hung up."""
         raise NotImplementedError
 
     def on_lost(self) -> None:
@@ -113,6 +120,7 @@ class Peer:
                 self._read()
             elif event & _BROKEN:
                 self.on_lost()
+
         if event & (_OUT | _HUNG_UP) and not self.closed:
             if event & _HUNG_UP:
                 self.hung_up = True
@@ -129,6 +137,7 @@ class Peer:
         except OSError:
             self.on_lost()
             return
+
         if not data:
             self._end_input()
         elif self._tls is None:
@@ -140,11 +149,13 @@ class Peer:
         tls = self._tls
         if tls is None or self.closed:
             return
+
         try:
             data = tls.decrypt(ciphertext)
         except OSError:
             self.on_lost()
             return
+
         if tls.must_send:
             self.write(b"")
         if data:
@@ -158,11 +169,13 @@ class Peer:
         self.on_change()
 
     def write(self, data: bytes) -> None:
-        """Send or buffer. After an error the data stays, and an event follows."""
+        """Send the data, and buffer what the socket does not take. An error is not
+        raised here: epoll reports it afterwards."""
         if self.closed:
             return
         if self._tls is not None:
             data = self._tls.encrypt(data)
+
         if not self.unsent_bytes:
             try:
                 sent = _send(self._fd, data)
@@ -184,7 +197,7 @@ class Peer:
             self._watch(self._events & ~_OUT)
 
     def set_reading(self, reading: bool) -> None:
-        """While reading is paused, a hang-up is still noticed."""
+        """Pause or resume reading. While it is paused, a hang-up is still noticed."""
         events = self._events & _OUT
         if reading and not self.at_eof:
             events |= _IN
@@ -205,8 +218,8 @@ class Peer:
                 self._socket.shutdown(socket.SHUT_WR)
 
     def close_socket(self) -> None:
-        """Unread input is discarded first. Otherwise the kernel would send a reset,
-        which can overtake the last output."""
+        """Close the socket, after discarding its unread input. Otherwise the kernel
+        would send a reset, which can overtake the last output."""
         sock, fd = self._socket, self._fd
         if sock is not None:
             with suppress(OSError):
@@ -216,9 +229,11 @@ class Peer:
                 for _ in range(_DISCARD_READS_MAX):
                     if not _receive(fd, _DISCARD_BYTES):
                         break
+
             self._poller.peers[fd] = None
             self._poller.epoll.unregister(fd)
             sock.close()
+
         self._socket, self._tls, self._fd = None, None, -1
         self.unsent = bytearray()
         self.closed = True

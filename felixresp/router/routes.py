@@ -15,7 +15,7 @@ NO_SLOT: Final = -1
 SEVERAL_SLOTS: Final = -2
 
 _SPELLINGS_MAX: Final = 4096
-# These change the session. Any of the client's shards can answer them.
+# Commands that change the session. Any of the client's shards can answer them.
 _ANYWHERE: Final = frozenset(
     b"auth hello reset quit client|setname client|setinfo client|no-evict"
     b" client|no-touch client|reply".split()
@@ -28,7 +28,8 @@ _REPEATABLE: Final = (_ANYWHERE - {b"reset", b"quit", b"client|reply"}) | frozen
 SUBSCRIPTIONS: Final = frozenset(
     b"subscribe psubscribe unsubscribe punsubscribe".split()
 )
-# These change what a link reports, or have several replies.
+# Commands after which the router asks for a report, because they change the state of
+# the connection, or have several replies.
 _REPORTED: Final = (
     _ANYWHERE
     | SUBSCRIPTIONS
@@ -53,22 +54,25 @@ class Route:
             word: Route(each) for word, each in command.subcommands.items()
         }
         self.has_subroutes = bool(command.subcommands)
+
         self.anywhere = name in _ANYWHERE or name in (b"ping", b"echo")
         self.repeatable = name in _REPEATABLE or name.startswith(b"command|")
-        # It needs no particular shard, though its database's is the first choice.
+        # The command needs no particular shard, though the database's is tried first.
         self.movable = self.repeatable or name in SUBSCRIPTIONS or name == b"publish"
         self.by_channel = keys is not None and keys.are_channels
         self.reported = name in _REPORTED
-        self.planned = name in FOR_ALL_SHARDS
+        self.planned = name in FOR_ALL_SHARDS  # It may involve all shards.
         self.pops = Flags.BLOCKING in command.flags and name not in _NO_POPS
         self.is_held_at_stop = name in POPS
         self.has_block = name in _WAIT_WITH_BLOCK
         self.evaluates = name.startswith(b"eval")
-        # One reply, and no effect on routing.
+        # An ordinary command has one reply, and no effect on later routing.
         self.ordinary = not (
             self.reported or self.planned or self.pops or command.immediate
         )
-        self.key_at = 0  # Of the only key, if that has a fixed place.
+
+        # The index of the only key; 0 unless there is just one, at a fixed place.
+        self.key_at = 0
         self.keyword = b""
         if keys is not None:
             self.keyword = keys.keyword
@@ -92,14 +96,15 @@ class Route:
         keys = self.command.keys
         if keys is None:
             return []
-        if self.keyword:  # The common read of one stream.
+        if self.keyword:  # Fast path for a read of one stream: STREAMS key id.
             at = len(request) - 3
             if at >= keys.first and _first_at(request, self.keyword, keys.first) == at:
                 return [request[at + 1]]
         return keys.find(request)
 
     def _slot_of(self, key: bytes) -> int:
-        """The parser returns the same object for a stream that is named again."""
+        """The key's slot. The last key is cached by identity, since the compiled parser
+        returns the same object for a stream that is named again."""
         if key is self._last_key:
             return self._last_slot
         slot = hash_slot(key)
@@ -126,7 +131,8 @@ _ROUTES: Final[dict[bytes, Route]] = {
 
 
 def find_route(request: list[bytes]) -> Route | None:
-    """None for an unknown command or a wrong arity, which any shard can refuse."""
+    """The request's route; None for an unknown command or a wrong arity, which any
+    shard can refuse."""
     route = _ROUTES.get(request[0])
     if route is None:
         route = _ROUTES.get(request[0].lower())
@@ -134,10 +140,12 @@ def find_route(request: list[bytes]) -> Route | None:
             return None
         if len(_ROUTES) < _SPELLINGS_MAX:
             _ROUTES[request[0]] = route
+
     count = len(request)
     if route.has_subroutes and count > 1:
         route = route.subroutes.get(request[1].lower())
         if route is None:
             return None
+
     arity = route.arity
     return route if (count == arity if arity > 0 else count >= -arity) else None

@@ -32,37 +32,42 @@ from felixresp.shard_map import DATABASE_SLOTS
 if TYPE_CHECKING:
     from felixresp.router.client import Client
 
-_ARGUMENT_BYTES: Final = 56  # Overhead of a kept argument.
+# The memory that a buffered argument takes beyond its bytes.
+_ARGUMENT_BYTES: Final = 56
 _REPEATABLE_MAX: Final = 16
 _PROBES: Final = frozenset((PROBE_TEXT, FAIL_FAST, LIST_SHARDS))
 
 
 class Routing:
-    """Each method that takes a request returns False if the request has to wait."""
+    """Routes one client's requests. A method that takes a request returns False if the
+    request has to wait, and is called with it again later."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._db = 0
         self._regular = False  # Authenticated, and each request has one reply or none.
-        self._replies_on = True  # Replies are on.
-        self._auth_rechecked = False
+        self._replies_on = True  # False after CLIENT REPLY OFF.
+        self._auth_rechecked = False  # A fresh report was asked for, before a NOAUTH.
         self._scripts = SentScripts()
         self._unsubscribing: list[int] = []  # Shards that SUNSUBSCRIBE is yet to reach.
-        self._publish_shard = -1  # The shard that has replaced the database's.
+        self._publish_shard = -1  # Gets PUBLISH since the database's shard was down.
         # The link of the last subscription, until a request may change the session.
         self.subscribing: Link | None = None
+
         # A transaction lasts from WATCH or MULTI until its end, on one link.
         self.transaction: Link | None = None
         self._in_multi = False
-        self._slot = NO_SLOT
+        self._slot = NO_SLOT  # The slot of the transaction's keys.
+        # A queued command changes the connection's state.
         self._exec_needs_report = False
-        self._began_keyless = False  # The last MULTI began without a slot.
-        # What was queued before the first key, which may lie on another shard.
+        self._began_keyless = False  # No key was known when the last MULTI was sent.
+        # The requests queued before the first key. They are sent again if that key lies
+        # on another shard.
         self._keyless: list[list[bytes]] = []
         self._keyless_bytes = 0
 
     def refresh(self) -> None:
-        """Take in the client's new session."""
+        """Update the routing state from the client's session."""
         session = self._client.session
         self._db, self._replies_on = session.db, session.replies_to_skip >= 0
         self._regular = (
@@ -72,20 +77,25 @@ class Routing:
         )
 
     def follow(self, link: Link) -> None:
-        """Take in a link's new report."""
+        """Update the routing state from a link's new report."""
         client, report = self._client, link.report
         self.refresh()
         if report.in_multi or report.watches:
             self.transaction, self._in_multi = link, report.in_multi
         elif self.transaction is link:
             self._end_transaction()
+
+        # A database other than 0 lies on one shard. Once that is reached, drop the
+        # links that only served to set up the session.
         if self._db and link.shard == self._shard_of(NO_SLOT):
-            for other in list(client.links.values()):  # The first is of no more use.
+            for other in list(client.links.values()):
                 if not (other is link or other.used):
                     client.drop(other)
 
     def dispatch(self, request: list[bytes]) -> bool:
+        """Route and send one request."""
         route = find_route(request)
+        # The fast path.
         if route is not None and route.ordinary and self._regular:
             if self._in_multi:
                 return self._route_in_multi(route, request)
@@ -93,6 +103,8 @@ class Routing:
             if slot >= 0 and not (route.anywhere or route.movable):
                 shard = self._client.router.slot_ids[slot]
                 return self._send(shard, route, request, False)
+
+        # A PING with one of our special texts is addressed to the router.
         if route is not None and route.name == b"ping" and self._is_probe(request):
             running = Running(self._client)
             if request[-1] == PROBE_TEXT:
@@ -101,6 +113,7 @@ class Routing:
                 self._client.notes[FAILS_FAST] = True
             elif self._client.authenticated:
                 return self._client.start(running, fail_fast.list_shards(running))
+
         return self._dispatch_other(route, request)
 
     def _is_probe(self, request: list[bytes]) -> bool:
@@ -109,12 +122,14 @@ class Routing:
         return not self._in_multi and self._streaming_link() is None
 
     def _is_db_spread(self) -> bool:
+        """Whether the client's database is spread over several shards."""
         return not (self._db or self._client.router.single_shard)
 
     def _slot_of(self, route: Route, request: list[bytes]) -> int:
         if self._client.router.single_shard:
             return 0
-        # Channels belong to no database. In a transaction the shard passes them on.
+        # Shard channels belong to no database, so they go by their own slot. Within
+        # MULTI they go to the transaction's shard, which passes the messages on.
         if self._db and (self._in_multi or not route.by_channel):
             return DATABASE_SLOTS[self._db]
         return route.slot(request)
@@ -127,13 +142,17 @@ class Routing:
     def _send(
         self, shard: int, route: Route | None, request: list[bytes], reported: bool
     ) -> bool:
+        """Queue the request on the shard's link. With ``reported``, ask for a report
+        after it. This runs for nearly every request, so it stays in one piece."""
         client = self._client
         may_be_held = route is not None and route.is_held_at_stop and not self._in_multi
         if may_be_held and not client.router.admit_pop():
             return False
+
         link = client.switch_to(shard)
         if link is None:
             return False
+
         if route is not None and route.evaluates and self._is_db_spread():
             request = self._scripts.adapt(request, shard, queued=self._in_multi)
         if route is not None and route.movable and self._replies_on:
@@ -141,6 +160,8 @@ class Routing:
         else:
             link.repeatable = None
         link.put(request)
+
+        # Note how the end of the request will be recognised: by a report or by a reply.
         pops = route is not None and route.pops
         if reported or not self._regular or (pops and not self._replies_on):
             link.ask_for_report()
@@ -149,6 +170,7 @@ class Routing:
             link.replies_due += 1
         else:
             link.unreported = True
+
         if route is not None:
             if not (route.anywhere or route.repeatable):
                 link.used = True
@@ -164,24 +186,28 @@ class Routing:
             self.subscribing = link if name in SUBSCRIPTIONS else None
 
     def keep_subscribing(self, link: Link, request: list[bytes]) -> bool:
-        """Send a subscription or a PING ahead of the last one's report, which cannot
-        change where it goes."""
+        """Send a subscription or a PING without waiting for the previous report, which
+        cannot change where it goes. Return False for any other request."""
         route = find_route(request)
         if route is None or self._in_multi:
             return False
+
         if route.name == b"ping":
             others = [each for each in self._client.links.values() if each is not link]
             if self._is_probe(request) or any(each.subscribes for each in others):
                 return False
         elif route.name not in SUBSCRIPTIONS:
             return False
+
         link.put_unawaited(request)
         return True
 
     def _expect_answer(self, link: Link, route: Route, request: list[bytes]) -> None:
-        """Keep what another shard could answer, in case this one is late."""
+        """Watch for the shard's answer. Remember the request if another shard could
+        answer it, in case this one is late."""
         if self._client.router.single_shard:
             return
+
         earlier = link.repeatable if link.busy else []
         if (
             earlier is not None
@@ -195,10 +221,12 @@ class Routing:
             link.repeatable = [*earlier, request]
         else:
             link.repeatable = None
+
         link.expect_answer()
 
     def leave_late_shard(self) -> None:
-        """Route the requests under way again, if they need no particular shard."""
+        """If the active shard is late, route the requests under way again, provided
+        that they need no particular shard."""
         client, link = self._client, self._client.active
         if link is None or link.repeatable is None or client.mid_frame_link is not None:
             return
@@ -220,7 +248,8 @@ class Routing:
         return client.current_shard() != link.shard
 
     def _refuse(self, text: bytes) -> bool:
-        """A shard sends the error, so that it has its place among the replies."""
+        """Refuse the request. A shard sends the error, so that it keeps its place among
+        the replies."""
         request = [self._client.router.mark, REFUSE, text]
         if self._in_multi:
             return self._send_in_multi(None, request)
@@ -231,13 +260,16 @@ class Routing:
             return self._send_invalid(request)
         if not (self._client.authenticated or route.command.no_auth):
             return self._send_as_guest(request)
+
         name = route.name
         if name == b"reset":
             return self._reset(route, request)
+
         streaming = self._streaming_link()
         if streaming and streaming.subscribes and not name.endswith(b"subscribe"):
-            # It refuses all but PING and QUIT.
+            # The shard that has the RESP2 subscriber refuses all but PING and QUIT.
             return self._send(streaming.shard, route, request, True)
+
         if name in (b"exec", b"discard") or (name == b"unwatch" and not self._in_multi):
             return self._send_transaction_end(route, request)
         return (
@@ -264,6 +296,7 @@ class Routing:
             self._scripts = SentScripts()
         if name == b"watch":
             return self._watch(route, request)
+
         if refusal := self._refusal(route, request):
             return self._refuse(refusal)
         return self._dispatch_by_slot(route, request)
@@ -275,30 +308,35 @@ class Routing:
             if shard in client.router.health.late:
                 shard = client.current_shard()
             return self._send(shard, route, request, True)
+
         slot = self._slot_of(route, request)
         if route.by_channel and route.reported:
             return self._subscribe_by_slot(route, request, slot)
+
         if (route.planned or slot == SEVERAL_SLOTS) and not client.router.single_shard:
             running = Running(client)
             operation = plan(running, route.command, request)
             if operation is not None:
                 return client.start(running, operation)
+
         if slot == SEVERAL_SLOTS:
             return self._refuse(CROSS_SLOT)
         shard = self._any_shard(route) if route.movable else self._shard_of(slot)
         return self._send(shard, route, request, route.reported)
 
     def _any_shard(self, route: Route) -> int:
-        """The database's shard, unless that is down."""
+        """Choose a shard for a command that needs no particular one: the database's
+        shard, unless that is down."""
         client, shard = self._client, self._shard_of(NO_SLOT)
         if route.name in SUBSCRIPTIONS:  # SELECT does not move subscriptions.
             for link in client.links.values():
                 if link.report.subscribes:
                     return link.shard
+
+        # Once PUBLISH has moved to another shard it stays there, so that the client's
+        # messages stay in order.
         publishes = route.name == b"publish"
-        if (
-            publishes and self._publish_shard >= 0
-        ):  # So that its messages stay in order.
+        if publishes and self._publish_shard >= 0:
             shard = self._publish_shard
         if client.router.health.is_down(shard):
             shard = client.current_shard()
@@ -321,7 +359,8 @@ class Routing:
         )
 
     def _streaming_link(self) -> Link | None:
-        """A link whose messages cannot be told from replies."""
+        """The link of a MONITOR or a RESP2 subscription, if there is one. Its messages
+        look like replies, so replies cannot be counted."""
         client = self._client
         for link in client.links.values():
             if link.report.monitors or (link.subscribes and client.session.resp == 2):
@@ -329,13 +368,17 @@ class Routing:
         return None
 
     def _send_as_guest(self, request: list[bytes]) -> bool:
-        """Any shard can refuse it. First ask again whether one would: the default user
-        may have lost its password."""
+        """Send an unauthenticated client's request to any shard, which will refuse it.
+
+        First ask for a fresh report: if the default user no longer has a password, the
+        request must be routed like any other.
+        """
         client = self._client
         if self._auth_rechecked:
             is_sent = self._send(client.current_shard(), None, request, True)
             self._auth_rechecked = not is_sent
             return is_sent
+
         if (link := client.switch_to(client.current_shard())) is not None:
             link.ask_for_report()
             self._auth_rechecked = True
@@ -346,6 +389,7 @@ class Routing:
         shard = client.current_shard()
         if not self._send(shard, route, request, True):
             return False
+
         self._end_transaction()
         for link in list(client.links.values()):
             if link.shard != shard:
@@ -354,8 +398,8 @@ class Routing:
         return True
 
     def _subscribe_by_slot(self, route: Route, request: list[bytes], slot: int) -> bool:
-        """SSUBSCRIBE and SUNSUBSCRIBE. Each channel has a reply of its own, so the
-        request can be taken apart."""
+        """Route SSUBSCRIBE or SUNSUBSCRIBE. Each channel has a reply of its own, so a
+        request for several slots can be split into one for each channel."""
         client = self._client
         if slot == SEVERAL_SLOTS:
             parts = [[request[0], name] for name in request[:0:-1]]
@@ -364,8 +408,11 @@ class Routing:
                 return client.start(running, self._if_allowed(running, request, parts))
             client.requests[-1:] = parts
             return client.continue_next_turn()
+
         if slot >= 0:
             return self._send_with_count(self._shard_of(slot), route, request)
+
+        # SUNSUBSCRIBE without channels goes to each shard that has any, one at a time.
         shards = self._unsubscribing
         if not shards:
             links = client.links.values()
@@ -378,7 +425,8 @@ class Routing:
     def _if_allowed(
         self, running: Running, request: list[bytes], parts: list[list[bytes]]
     ) -> Operation:
-        """One channel that the user may not use refuses the whole request."""
+        """Queue the parts only if the user may use all the channels. As on one server,
+        one forbidden channel refuses the whole request."""
         call = running.ask_permission(running.shards.of_key(request[1]), request)
         yield (call,)
         refusal = first_error(running, [call])
@@ -387,7 +435,8 @@ class Routing:
         return refusal or b""
 
     def _send_with_count(self, shard: int, route: Route, request: list[bytes]) -> bool:
-        """A reply has the number of the client's shard channels, at all shards."""
+        """Send the request, after telling the shard how many shard channels the client
+        has at the others: each reply must give the total."""
         client = self._client
         link = client.switch_to(shard)
         if link is None:
@@ -414,12 +463,15 @@ class Routing:
         """Send MULTI to the shard of its first key. Until that is known, the
         database's shard answers, and the transaction may still move."""
         slot = self._slot if self.transaction is not None else self._first_slot()
-        # The shard may refuse it. A client that has sent more goes on as far as EXEC.
+        # Ask for a report, since the shard may refuse MULTI. Skip that wait if the
+        # client has already sent further requests, with a key.
         reported = slot == NO_SLOT or len(self._client.requests) == 1
         self._began_keyless = slot == NO_SLOT
+
         shard = self._any_shard(route) if slot == NO_SLOT else self._shard_of(slot)
         if not self._send(shard, route, request, reported):
             return False
+
         self.transaction, self._in_multi = self._client.active, True
         self._slot = slot
         return True
@@ -428,6 +480,7 @@ class Routing:
         """Look for the transaction's first key among the requests that are parsed."""
         if self._db:
             return 0 if self._client.router.single_shard else DATABASE_SLOTS[self._db]
+
         requests = self._client.requests
         for at in range(len(requests) - 1, -1, -1):
             route = find_route(requests[at])
@@ -440,10 +493,13 @@ class Routing:
         return NO_SLOT
 
     def _route_in_multi(self, route: Route, request: list[bytes]) -> bool:
+        """Check that a request within MULTI fits the transaction's slot, and send
+        it."""
         if route.command.immediate:
             return self._send_in_multi(route, request)
         if refusal := self._refusal(route, request):
             return self._refuse(refusal)
+
         slot = self._slot_of(route, request)
         if slot not in (NO_SLOT, self._slot):
             if slot == SEVERAL_SLOTS or self._slot != NO_SLOT:
@@ -451,6 +507,7 @@ class Routing:
             if not self._move_transaction(self._shard_of(slot)):
                 return False
             self._slot = slot
+
         self._exec_needs_report = self._exec_needs_report or route.reported
         return self._send_in_multi(route, request)
 
@@ -467,27 +524,35 @@ class Routing:
         return True
 
     def _move_transaction(self, shard: int) -> bool:
-        """Queue the requests again at this shard. None of them has run."""
+        """Move a MULTI that has no key yet to this shard, and queue its requests again
+        there. None of them has run."""
         old = self.transaction
         assert old is not None
         if shard != old.shard:
             link = self._client.switch_to(shard)
             if link is None:
                 return False
+
             old.send_control(DISCARD)
             old.flush()
             link.send_control(RESUME, b"%d" % len(self._keyless))
             for request in self._keyless:
                 link.put(request)
             self.transaction = link
+
         self._keyless, self._keyless_bytes = [], 0
         return True
 
     def _send_transaction_end(self, route: Route, request: list[bytes]) -> bool:
-        """EXEC ends a MULTI even if it is refused. Otherwise only a report tells."""
+        """Send EXEC, DISCARD or UNWATCH.
+
+        EXEC ends a MULTI even if it is refused. After the others, only a report tells
+        whether the transaction is over.
+        """
         link = self.transaction
         if link is None:
             return self._send(self._client.current_shard(), route, request, False)
+
         surely_ends = self._in_multi and route.name == b"exec"
         reported = not surely_ends or self._exec_needs_report or link.report.watches
         if not self._send(link.shard, route, request, reported):

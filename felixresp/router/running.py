@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Running:
-    """The Caller of one operation."""
+    """Runs one operation, and is the Caller through which it reaches the shards."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -97,14 +97,16 @@ class Running:
         self._client.close()
 
     def begin(self, operation: Operation) -> None:
-        """The operation needs its replies, also after CLIENT REPLY OFF."""
+        """Set the operation, and turn replies on: it needs those of the shards even
+        after CLIENT REPLY OFF."""
         self._operation = operation
         self._set_skip(0)
 
     def step(self) -> bool:
         """Run until the operation has to wait; return whether it is over."""
         client = self._client
-        self.shards = client.router.shards  # A split may have added one.
+        self.shards = client.router.shards  # A split may have added a shard.
+
         while self._operation is not None and not client.closed:
             if self._awaited and not any(call.done for call in self._awaited):
                 break
@@ -115,14 +117,19 @@ class Running:
             if self._operation is not None and not self._awaited:
                 client.continue_next_turn()
                 break
+
         links = list(client.links.values())
         for link in links:
             link.flush()
+
+        # The reply waits until the operation's calls are answered or abandoned, and
+        # must not land in the middle of another frame.
         if self._operation is not None or client.mid_frame_link is not None:
             return False
         for link in links:
             if link.calls and not all(call.abandoned for call in link.calls):
                 return False
+
         if not self._skip:
             client.write(self._reply)
         self._set_skip(self._skip - (self._skip > 0))

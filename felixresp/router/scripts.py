@@ -1,7 +1,7 @@
 """Let a client use EVALSHA on any shard once it has sent the script with EVAL.
 
-One server would have the script then, and some clients rely on that: ioredis sends its
-text once for each connection, and cannot repeat a NOSCRIPT inside a transaction.
+A single server would have the script then, and some clients rely on that: ioredis sends
+the text once for each connection, and cannot retry after a NOSCRIPT in a transaction.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 from felixresp.config import MiB
 
 _BYTES_MAX: Final = MiB
-_SCRIPT_BYTES: Final = 512  # Overhead of a kept script.
+_SCRIPT_BYTES: Final = 512  # The memory that a remembered script takes beyond its text.
 
 
 class SentScripts:
@@ -23,7 +23,8 @@ class SentScripts:
         self._bytes = 0
 
     def adapt(self, request: list[bytes], shard: int, *, queued: bool) -> list[bytes]:
-        """The request for this shard. One that is only ``queued`` may never run."""
+        """Return the request for this shard: EVALSHA becomes EVAL if the shard may lack
+        the script. A request ``queued`` in MULTI may never run, so it loads nothing."""
         name = request[0].lower()
         if b"sha" in name:
             known = self._by_sha1.get(request[1].lower())
@@ -32,6 +33,7 @@ class SentScripts:
             request = [name.replace(b"sha", b""), known[0], *request[2:]]
         else:
             known = self._remember(request[1])
+
         if not queued:
             known[1].add(shard)
         return request

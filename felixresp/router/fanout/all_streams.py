@@ -29,24 +29,30 @@ def report(client: Caller, request: list[bytes]) -> Operation:
 
 
 def find(client: Caller, request: list[bytes]) -> Operation:
-    """The cursor is ``SHARD:CURSOR,...``. A shard that it lacks starts anew, as after a
-    split; one that is down keeps its cursor."""
+    """Run XFIND on all shards, with a cursor of the form ``SHARD:CURSOR,...``.
+
+    A shard that the cursor lacks, as after a split, starts from 0. A shard that is down
+    keeps its cursor.
+    """
     start, cursor, options = request[:2], request[2:3], request[3:]
     parts = [] if cursor in ([], [b"0"]) else cursor[0].split(b",")
     given = dict(part.partition(b":")[::2] for part in parts)
-    if not all(given.values()):  # The shard has the right error.
+    if not all(given.values()):  # Let a shard give the error for a bad cursor.
         return (yield from ask_one(client, client.home, [*start, b"", *options]))
+
     cursors = {shard: given.get(b"%d" % shard, b"0") for shard in client.shards.ids}
     calls = yield from ask_answering(
         client, lambda shard: [*start, cursors[shard], *options]
     )
     if (refusal := first_error(client, calls)) is not None:
         return refusal
+
     for call in calls:
         next_cursor = replies.text(replies.fields(call.reply)[b"cursor"])
         cursors[call.shard] = FINISHED if next_cursor == b"0" else next_cursor
     joined = b",".join(b"%d:%b" % pair for pair in cursors.items())
     is_over = set(cursors.values()) == {FINISHED}
+
     merged = _merged(client, calls) | {
         b"cursor": encode(b"0" if is_over else joined, 2)
     }

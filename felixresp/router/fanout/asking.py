@@ -27,7 +27,7 @@ def ask_one(client: Caller, shard: int, request: list[bytes]) -> Operation:
 
 
 def ask_all(client: Caller, request: list[bytes]) -> Steps[list[Call]]:
-    """The calls are in the order of the shards' IDs."""
+    """Ask all shards, and return their calls in the order of their IDs."""
     return ask_each(client, dict.fromkeys(client.shards.ids, request))
 
 
@@ -36,16 +36,24 @@ def ask_answering(
     request: list[bytes] | Callable[[int], list[bytes]],
     needed: Collection[int] = (),
 ) -> Steps[list[Call]]:
-    """Ask all shards, and return the calls of those that are up or ``needed``. If there
-    are none, wait for all. A function gives each shard its own request."""
+    """Ask all shards, and return the calls of those that are up or ``needed``.
+
+    If no shard answers, wait for all. ``request`` may be a function that gives each
+    shard its own request.
+    """
     ids = client.shards.ids
     asked = [id_ for id_ in ids if id_ in needed or not _is_skipped(client, id_)] or ids
     calls = [
         client.ask(id_, request(id_) if callable(request) else request) for id_ in asked
     ]
-    tick = client.tick(calls)  # A shard that was down may be back.
+
+    # Give every shard one tick to answer: one that was down may be back.
+    tick = client.tick(calls)
     while not tick.done and (pending := [call for call in calls if not call.done]):
         yield (*pending, tick)
+
+    # Then wait on, unless some shard has answered and only those that are down, and not
+    # needed, are left.
     while pending := [call for call in calls if not call.done]:
         is_answered = any(call.done and not call.failed for call in calls)
         if is_answered and all(
@@ -53,6 +61,7 @@ def ask_answering(
         ):
             break
         yield (*pending, client.tick(pending))
+
     for call in pending:
         client.abandon(call)
     usable = [c for c in calls if c.done and (c.shard in needed or not c.failed)]
@@ -69,9 +78,12 @@ def is_left_out(client: Caller, shard: int) -> bool:
 
 
 def first_error(client: Caller, calls: Sequence[Call]) -> bytes | None:
-    """The reply if any call went wrong. A link that broke closes the client, as it
-    does under a request for one shard: clients retry that, but not an error. So does a
-    split after the keys were divided, as a plain client cannot follow a MOVED."""
+    """The reply for the client if any call went wrong; otherwise None.
+
+    If a link broke, the client is closed, as for a request to one shard: clients retry
+    after a disconnect, but not after an error. It is also closed if a split has moved a
+    key meanwhile, since a plain client cannot follow a MOVED.
+    """
     if any((c.failed and c.sent) or c.reply.startswith(b"-MOVED ") for c in calls):
         client.close()
         return b""
@@ -103,7 +115,8 @@ def merge_calls(client: Caller, calls: Sequence[Call], merge: Merge) -> bytes:
 
 
 def on_any(client: Caller, request: list[bytes]) -> Operation:
-    """Ask all shards for something that at most a few of them can do."""
+    """Ask all shards for something that only some can do, such as SCRIPT KILL. Prefer a
+    success, then an error other than that there is nothing to kill."""
     calls = yield from ask_all(client, request)
     ranked = sorted(calls, key=lambda call: (is_error(call.reply), _is_idle(call)))
     return ranked[0].reply
@@ -119,7 +132,8 @@ def on_all(client: Caller, request: list[bytes]) -> Operation:
 
 
 def on_all_in_turn(client: Caller, request: list[bytes]) -> Operation:
-    """For a change of a file, which the shards of a node share."""
+    """Make a change on one shard after the other, because it writes a file that the
+    shards of a node share."""
     calls: list[Call] = []
     for shard in client.shards.ids:
         calls += yield from ask_each(client, {shard: request})

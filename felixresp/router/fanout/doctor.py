@@ -12,10 +12,12 @@ from felixresp.router.operation import Caller, Operation
 
 
 def doctor(client: Caller, request: list[bytes]) -> Operation:
-    """The permission is checked last, when it is known which shards are down."""
+    """Run XDOCTOR. The permission is checked last, when it is known which shards are
+    down, so that the check does not wait for one of them."""
     reply = yield from _report(client, request[1:])
     if not reply:
         return reply
+
     up = (id_ for id_ in client.shards.ids if not client.is_down(id_))
     call = client.ask_permission(next(up, client.home), request)
     yield (call,)
@@ -24,7 +26,8 @@ def doctor(client: Caller, request: list[bytes]) -> Operation:
 
 
 def _report(client: Caller, names: list[bytes]) -> Operation:
-    """Empty if the client had to be closed."""
+    """Run the report's requests, and return its reply; empty if the client had to be
+    closed."""
     requests = report(names)
     try:
         request = next(requests)

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from felixresp.router.client import Client
     from felixresp.router.link import Link
 
-# Since the shard became late: longer than a failover, and shorter than HOLD_S.
+# How long a shard may be late before the client is closed. This is longer than a
+# failover, and shorter than HOLD_S, after which opening a link fails.
 GIVE_UP_S = 3.0
 _PING: Final = (b"PING", LIST_SHARDS)
 
@@ -39,11 +40,13 @@ def watch(client: Client, awaited: Iterable[Link]) -> None:
 
 
 def list_shards(client: Caller) -> Operation:
-    """Any reply shows that a shard is up, even a refusal."""
+    """Reply with the database's shards, and whether each is up. Any answer to a PING
+    shows that a shard is up, even an error."""
     ids = [client.home] if client.db else client.shards.ids
     calls = [client.ask(id_, _PING) for id_ in ids if not client.is_down(id_)]
     while pending := [c for c in calls if not (c.done or client.is_down(c.shard))]:
         yield (*pending, client.tick(pending))
+
     for call in calls:
         if not call.done:
             client.abandon(call)

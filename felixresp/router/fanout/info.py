@@ -46,6 +46,7 @@ def merge_info(texts: Sequence[str], shards: int) -> str:
             else:
                 name, _, value = line.partition(":")
                 section.setdefault(name, []).append(value)
+
     parts = []
     for title, values in sections.items():
         fields = _merge_section(title, values)
@@ -70,6 +71,7 @@ def _merge_section(title: str, values: dict[str, list[str]]) -> _Section:
             fields[name] = _merge_lists(each)
         else:
             fields[name] = _merge_values(name, each)
+
     for name in fields:
         if name.endswith("_human"):
             fields[name] = human_bytes(int(fields[name.removesuffix("_human")]))

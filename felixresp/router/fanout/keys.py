@@ -45,7 +45,8 @@ def count_keys(client: Caller, request: list[bytes]) -> Operation:
 
 
 def delete(client: Caller, request: list[bytes]) -> Operation:
-    """One key that the user may not touch saves the keys of all shards."""
+    """Run DEL or UNLINK. Check the permission for all keys first: as on one server, one
+    forbidden key must keep all of them from being deleted."""
     call = client.ask_permission(client.shards.of_key(request[1]), request)
     yield (call,)
     refusal = first_error(client, [call])
@@ -65,22 +66,28 @@ def any_key(found: Sequence[bytes]) -> bytes:
 
 
 def scan(client: Caller, request: list[bytes]) -> Operation:
-    """The cursor's low bits are the shard. Shards are scanned by rising ID, so a key
-    that a split moves meanwhile is still ahead."""
+    """Run SCAN over one shard after the other. The cursor's low bits are the shard.
+
+    Shards are scanned by rising ID, and a split moves keys to a higher ID, so a key
+    that moves meanwhile is not missed.
+    """
     try:
         cursor = scan_cursor(request[1])
-    except CommandError:  # The shard has the right error, also for a lack of rights.
+    except CommandError:  # Let a shard give the error, which may be NOPERM.
         return (yield from ask_one(client, client.home, request))
+
     found, count = [replies.array(())], 0
     for shard in range(cursor % SHARDS_MAX, SHARDS_MAX):
         if shard not in client.shards.ids or is_left_out(client, shard):
             continue
         if count and count >= _scan_count(request):
             return _page(shard, found)
+
         part = [request[0], b"%d" % cursor, *request[2:]]
         calls = yield from ask_each(client, {shard: part})
         if (refusal := first_error(client, calls)) is not None:
             return refusal
+
         next_cursor, keys = replies.items(calls[0].reply)
         found.append(keys)
         count += replies.length(keys)

@@ -59,17 +59,18 @@ class _Refused(Exception):
 def overview(
     client: Caller, request: list[bytes], *, is_partial: bool = False
 ) -> Operation:
-    """With ``is_partial``, or for a client that fails fast, the reply leaves out and
-    names the shards that are down."""
+    """Run XOVERVIEW. With ``is_partial``, or for a client that fails fast, the reply
+    leaves out the shards that are down, and names them."""
     is_partial = is_partial or FAILS_FAST in client.notes
     options, args = Options(), Args(request, 1)
     try:
         while args:
             options.read(args.token(), args)
-    except CommandError:  # The shard has the right error, also for a lack of rights.
+    except CommandError:  # Let a shard give the error, which may be NOPERM.
         return (yield from ask_one(client, client.home, request))
     if options.figures or options.rows_of is not None:
         return replies.error(SYNTAX)
+
     try:
         return (yield from _Overview(client, request, options, is_partial).run())
     except CommandError as error:
@@ -84,7 +85,8 @@ class _Overview:
     ) -> None:
         self._client, self._request, self._options = client, request, options
         self._is_partial = is_partial
-        # Any shard may have all rows of the page, and all that come before it.
+        # One shard may have all rows of the page, and all that SKIP leaves out. So each
+        # shard's rows are read from the start.
         self._end = options.skip + options.count
         self._page_size = min(self._end, COUNT_MAX)
 
@@ -94,10 +96,12 @@ class _Overview:
         calls = yield from self._ask_first()
         if (refusal := first_error(client, calls)) is not None:
             return refusal
+
         answers: dict[int, _Fields] = {}
         for call in calls:
             answers[call.shard] = replies.fields(call.reply)
             yield ()
+
         merged = yield from self._merge(answers, calls[0].shard)
         if self._is_partial:
             missing = [id_ for id_ in ids if id_ not in answers]
@@ -105,6 +109,7 @@ class _Overview:
         return replies.map_of(merged, client.resp)
 
     def _merge(self, answers: dict[int, _Fields], first_shard: int) -> Steps[_Fields]:
+        """Merge the shards' answers field by field, in the first shard's order."""
         client, options = self._client, self._options
         merged: _Fields = {}
         queue_fields = (yield from self._by_queue(answers)) if options.by_queue else {}
@@ -141,6 +146,7 @@ class _Overview:
         key_shards: dict[bytes, int] = {}
         ranking = yield from _in_turns(self._rank(answers, key_shards))
         rows = yield from self._fetch_ranked(ranking, key_shards)
+
         counts = queue_counts(options, ranking)
         return {name: encode(value, client.resp) for name, value in counts.items()} | {
             name: replies.array([rows[key] for key in keys if key in rows])
@@ -150,13 +156,16 @@ class _Overview:
     def _fetch_ranked(
         self, ranking: Ranking, key_shards: dict[bytes, int]
     ) -> Steps[_Fields]:
+        """Fetch the rows that the ranking shows, and return them by key."""
         client = self._client
         requests: dict[int, list[bytes]] = {}
         for key in dict.fromkeys([*ranking.page, *ranking.worst]):
             requests.setdefault(key_shards[key], [*self._request, ROWS_OF]).append(key)
+
         calls = yield from ask_each(client, requests)
         if (refusal := first_error(client, calls)) is not None:
             raise _Refused(refusal)
+
         rows: _Fields = {}
         for call in calls:
             for at, row in enumerate(replies.items(call.reply)):
@@ -194,7 +203,8 @@ class _Overview:
         return replies.map_of(merged, resp)
 
     def _request_from(self, skip: int) -> list[bytes]:
-        """The request for a shard's rows from ``skip`` on: the last option counts."""
+        """The request for a shard's rows from ``skip`` on. The appended SKIP and COUNT
+        override the client's, since the last of an option wins."""
         return [
             *self._request,
             *([FIGURES] if self._options.by_queue else []),
@@ -207,15 +217,19 @@ class _Overview:
     def _merge_rows(
         self, answers: dict[int, _Fields], path: Sequence[bytes], order: _Order
     ) -> Operation:
-        """Merge the shards' sorted rows, and fetch more where a shard's run out."""
+        """Merge the shards' sorted rows into one page, fetching more from a shard whose
+        rows run out. ``path`` names the field that has the rows."""
         skip, end = self._options.skip, self._end
         if path[-1] == b"worst":
             skip, end = 0, self._options.worst
+
         waiting = {shard: _rows(answer, path) for shard, answer in answers.items()}
         fetched = {shard: len(rows) for shard, rows in waiting.items()}
+        # A heap with the next row of each shard.
         heads: list[tuple[tuple[float, ...], bytes, int, bytes]] = []
         page: list[bytes] = []
         to_refill = list(answers)
+
         for at in range(end):
             for shard in to_refill:
                 if not waiting[shard] and self._has_more(path, fetched[shard]):
@@ -226,6 +240,7 @@ class _Overview:
                     values = replies.fields(row)
                     key = replies.text(values[b"key"])
                     heappush(heads, (order(values), key, shard, row))
+
             if not heads:
                 break
             *_, shard, row = heappop(heads)
@@ -264,7 +279,8 @@ def _in_turns(steps: Generator[int, None, Ranking]) -> Steps[Ranking]:
 def _rows(answer: _Fields, path: Sequence[bytes]) -> deque[bytes]:
     rows = answer[path[0]]
     for name in path[1:]:
-        rows = replies.fields(rows).get(name, replies.array([]))  # An older shard.
+        # A shard of an older release may lack the field.
+        rows = replies.fields(rows).get(name, replies.array([]))
     return deque(replies.items(rows))
 
 
@@ -277,13 +293,15 @@ def _rank(row: _Fields) -> float:
 
 
 def _backlog(row: _Fields) -> int:
-    """As StreamRow.backlog: events without a group are no work."""
+    """The row's waiting entries, counted like StreamRow.backlog: those of an idle
+    stream without groups are events, not jobs."""
     is_work = replies.integer(row[b"group-count"]) or _rank(row) != State.IDLE
     return replies.integer(row[b"waiting"]) if is_work else 0
 
 
 def _stream_order(sort: bytes) -> _Order:
-    """The shard's order, from what a row shows. A column has its field's name."""
+    """The sort key by which shards order their rows, computed from a row's fields. Any
+    other ``sort`` is the name of a numeric field."""
     orders: dict[bytes, _Order] = {
         b"key": lambda _: (),
         b"state": lambda row: (_rank(row), -_backlog(row)),
@@ -313,6 +331,7 @@ def _combine(name: bytes, values: Sequence[bytes], resp: int) -> bytes:
         return replies.total(values)
     if values[0].startswith((b"$", b",")):
         return encode(round(sum(map(_number, values)), DIGITS), resp)
+
     lists = [replies.items(value) for value in values]
     if lists[0] and lists[0][0].startswith(b":"):
         return replies.array([replies.total(each) for each in zip(*lists, strict=True)])

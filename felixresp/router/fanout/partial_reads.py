@@ -23,15 +23,18 @@ class _Abandoned(NamedTuple):
 
 
 class Parts:
-    """``identity`` is equal for reads that may have each other's entries; None for one
-    that claims nothing."""
+    """The calls of one read, by shard.
+
+    ``identity`` gives a key that is equal for reads that may deliver each other's
+    entries. It is None for a read that claims nothing.
+    """
 
     def __init__(
         self, client: Caller, identity: Callable[[int], Hashable] | None
     ) -> None:
         self.open: dict[int, Call] = {}
-        self.answered: dict[int, Call] = {}  # The newest of each shard.
-        self.are_empty = True  # All answers so far.
+        self.answered: dict[int, Call] = {}  # The newest answered call of each shard.
+        self.are_empty = True  # Every answer so far was null.
         self._client = client
         self._identity = identity
         self._abandoned = cast(
@@ -49,6 +52,8 @@ class Parts:
         return True
 
     def _take_abandoned(self, shard: int) -> Call | None:
+        """Take an earlier, abandoned call of the same read at this shard, if its
+        entries were not given back. Its reply then serves this read."""
         if not self._abandoned or self._identity is None:
             return None
         for key, (call, given_back) in list(self._abandoned.items()):
@@ -81,9 +86,11 @@ class Parts:
             self.collect()
 
     def abandon(self, call: Call) -> None:
+        """Go on without the call, and ask its shard to give back what it claims."""
         client, is_reused = self._client, call.abandoned
         client.interrupt(call)
         if not client.withdraw(call) and self._identity is not None:
-            # The shard's last reply is another one by now.
+            # GIVE_BACK undoes only the shard's last reply. For a call that an earlier
+            # read has abandoned, that is another reply by now.
             given_back = Call(call.shard) if is_reused else client.give_back(call.shard)
             self._abandoned[self._identity(call.shard)] = _Abandoned(call, given_back)

@@ -38,15 +38,20 @@ _NO_BACKUP = (
 
 
 def _change_users(client: Caller, request: list[bytes]) -> Operation:
-    """Shard 0 passes the change on, and answers for all: see server/bus/."""
+    """Send a change of users to shard 0, which passes it on to the other shards and
+    answers for all."""
     return ask_one(client, 0, request)
 
 
 def _change_settings(client: Caller, request: list[bytes]) -> Operation:
-    """A password is a change of users. If shard 0 missed it, the next such change
-    would bring the old one back everywhere."""
+    """Run CONFIG SET on all shards, but a new requirepass on shard 0 first.
+
+    Shard 0 passes its users on to the others. If it missed the password, the next
+    change of users would bring the old one back everywhere.
+    """
     if b"requirepass" not in map(bytes.lower, request[2::2]):
         return (yield from on_all(client, request))
+
     (first,) = yield from ask_each(client, {0: request})
     if replies.is_error(first.reply):
         return first.reply
@@ -55,7 +60,8 @@ def _change_settings(client: Caller, request: list[bytes]) -> Operation:
 
 
 def _kill_clients(client: Caller, request: list[bytes]) -> Operation:
-    """A client has links to several shards, and counts once: they reply with IDs."""
+    """Run CLIENT KILL on all shards. They reply with the IDs of the killed clients, so
+    that one with links to several shards counts once."""
     if len(request) == 3:
         return (yield from on_any(client, request))
     calls = yield from ask_all(client, request)
@@ -65,13 +71,15 @@ def _kill_clients(client: Caller, request: list[bytes]) -> Operation:
 
 
 def _load_script(client: Caller, request: list[bytes]) -> Operation:
-    """A shard that misses it says NOSCRIPT later, and clients then load it again."""
+    """Run SCRIPT LOAD on the shards that are up. One that misses it says NOSCRIPT
+    later, and clients then load the script again."""
     needed = [client.home] if client.db else []
     return outcome((yield from ask_answering(client, request, needed)))
 
 
 def _wait(merge: Merge) -> Plan:
-    """A shard that the client has not used has none of its writes."""
+    """The plan for WAIT or WAITAOF. A shard that is down is waited for only if the
+    client has used it, since no other has writes of the client."""
 
     def plan(client: Caller, request: list[bytes]) -> Operation:
         used = [id_ for id_ in client.shards.ids if client.has_used(id_)]
@@ -82,17 +90,19 @@ def _wait(merge: Merge) -> Plan:
 
 
 def probe(client: Caller, request: list[bytes]) -> Operation:
-    """The node is ready when every shard answers, if only with NOAUTH."""
+    """Answer the readiness probe: the node is ready when every shard answers, if only
+    with NOAUTH."""
     calls = yield from ask_all(client, request)
     return max(calls, key=lambda call: call.failed).reply
 
 
 def _backup(client: Caller, request: list[bytes]) -> Operation:
-    """Each step goes to the shard that the client has named last."""
+    """Run BACKUP. Each step goes to the shard that the client has named last."""
     word, shard = request[1].upper(), client.home
     if word == b"SHARDS":
         calls = yield from ask_answering(client, request)
         return calls[0].reply
+
     if (named := parse_shard(word)) and named[0] in client.shards.ids:
         shard = client.notes["backup"] = named[0]
     elif word in _BACKUP_STEPS and isinstance(noted := client.notes.get("backup"), int):
@@ -106,14 +116,14 @@ def _each(plan: Plan, names: bytes) -> dict[bytes, Plan]:
     return dict.fromkeys(names.split(), plan)
 
 
-# Only for keys of several slots in database 0.
+# Plans that split a request whose keys lie in several slots of database 0.
 _SPLIT: dict[bytes, Plan] = {
     **_each(keys.delete, b"del unlink"),
     **_each(keys.count_keys, b"exists touch"),
     **_each(read_streams, b"xread xreadgroup"),
     b"mget": keys.mget,
 }
-# For spread.FOR_ALL_SHARDS.
+# Plans for the commands that concern all shards (spread.FOR_ALL_SHARDS).
 PLANS: dict[bytes, Plan] = {
     **_each(on_all, b"flushdb flushall save bgsave bgrewriteaof debug memory|purge"),
     **_each(on_all, b"function|load function|delete function|flush function|restore"),

@@ -30,7 +30,8 @@ from felixresp.router.operation import (
     no_primary,
 )
 
-_REMOTE_FIRST_EVERY = 8  # Of a client's reads, so that no shard starves.
+# Every so many of a client's reads start at other nodes, so that no shard starves.
+_REMOTE_FIRST_EVERY = 8
 _SLICE_MS = 20
 
 
@@ -45,12 +46,16 @@ class _Read:
         self.for_group = for_group
         self.only_new = set(read.ids) == {b">"}
         self.claims = b">" in read.ids
-        self.is_history = for_group and not self.only_new  # It never blocks.
+        # A read of pending entries never blocks.
+        self.is_history = for_group and not self.only_new
         self.reader: tuple[bytes, ...] = ()  # The group and the consumer.
+
         self.streams: dict[int, list[tuple[bytes, bytes]]] = {}
         for key, id_ in zip(read.keys, read.ids, strict=True):
             _check_id(id_, for_group=for_group)
             self.streams.setdefault(client.shards.of_key(key), []).append((key, id_))
+
+        # Keep the words before STREAMS, except BLOCK, which part() sets for each shard.
         self._head, at = request[:1], 1
         while (option := request[at].upper()) != b"STREAMS":
             end = at + 1 + READ_OPTIONS[option]
@@ -82,14 +87,17 @@ def read_streams(client: Caller, request: list[bytes]) -> Operation:
         read = _Read(client, request)
     except CommandError as error:
         return replies.error(error.text)
+
     order = _order(client, list(read.streams))
-    # A request for a shard without a primary is held for seconds.
+    # Ask shards without a primary last: a request for one is held for seconds.
     order.sort(key=lambda id_: not client.shards.map.by_id[id_].processes)
+
     if len(order) == 1:
         blocks = read.block_ms is not None or read.for_group
         call = client.ask(order[0], request, interruptible=blocks)
         yield from all_of([call])
         return _merge_replies(client, read, [call])
+
     reader = _Reader(client, read, order)
     yield from reader.run()
     return _merge_replies(client, read, reader.finish())
@@ -121,16 +129,19 @@ class _Reader:
             yield from self._wait_at_all()
 
     def finish(self) -> list[Call]:
-        """The calls that make up the reply."""
+        """Return the calls that make up the reply, and abandon the others."""
         parts, read = self._parts, self._read
         if parts.open:
             parts.collect()
         elif parts.are_empty and len(parts.answered) == len(self._order):
             return list(parts.answered.values())
+
+        # MAXCOUNT and MAXSIZE limit the whole reply, so only one shard's entries fit.
         nonempty = [call for call in parts.answered.values() if self._has_entries(call)]
         extra = nonempty[1:] if read.has_limit else []
         for call in (*parts.open.values(), *extra):
             parts.abandon(call)
+
         calls = [call for call in parts.answered.values() if call not in extra]
         reached = [call for call in calls if not _has_no_primary(call)]
         if reached and (
@@ -158,20 +169,22 @@ class _Reader:
         )
 
     def _may_wait(self) -> bool:
-        """A link that broke or was refused ends a wait: the client must hear of it."""
+        """Whether to go on waiting. A link that broke or was refused ends the wait,
+        because the client must hear of it."""
         calls = self._parts.answered.values()
         return not self._is_decided() and all(
             _has_no_primary(call) for call in calls if call.failed
         )
 
     def _left_ms(self) -> int:
-        """Of the time to block: at least 1, or 0 for no limit."""
+        """The time left to block: at least 1 ms, or 0 for no limit."""
         block_ms = self._read.block_ms or 0
         took_ms = int((self._client.now_s() - self._began_s) * 1000)
         return block_ms and max(block_ms - took_ms, 1)
 
     def _ask(self, shard: int, block_ms: int | None = None) -> bool:
-        """A reader that would wait or claim is dropped once it closes its side."""
+        """Send the shard its part. A read that may block or claim is interruptible: the
+        client is dropped once it hangs up, so that nothing is delivered to it."""
         read = self._read
         blocks = read.block_ms is not None or read.for_group
         return self._parts.ask(shard, read.part(shard, block_ms), interruptible=blocks)
@@ -179,7 +192,8 @@ class _Reader:
     def _poll(
         self, block_ms: int | None = None, skip: Collection[int] = ()
     ) -> Steps[None]:
-        """One round. In turn, it stops at the first entries or refusal."""
+        """Ask each shard once. A read of a group's new entries, or one with a limit,
+        asks one shard after the other, and stops at the first entries or error."""
         client, read, parts = self._client, self._read, self._parts
         order = [id_ for id_ in self._order if id_ not in skip] if skip else self._order
         if not (read.only_new or read.has_limit):
@@ -187,13 +201,16 @@ class _Reader:
                 self._ask(shard)
             yield from parts.wait(order, client.is_down)
             return
+
         for shard in sorted(order, key=client.is_late):
             if parts.open:
                 parts.collect()
             if self._is_decided():
                 return
             if self._ask(shard, block_ms):
-                # A shard that is always slow would starve if it were left when late.
+                # Stop waiting only once the shard is down, unless it is late already.
+                # Otherwise the entries of a shard that is always slow would never be
+                # read.
                 too_late = client.is_late if client.is_late(shard) else client.is_down
                 yield from parts.wait((shard,), too_late)
 
@@ -230,7 +247,8 @@ class _Reader:
                 yield from self._poll(min(left_ms or _SLICE_MS, _SLICE_MS))
 
     def _wait_at_all(self) -> Steps[None]:
-        """What the others claimed before their waits ended joins the first reply."""
+        """Block at all shards at once, and end the other waits at the first answer.
+        What those shards have claimed by then is part of the reply too."""
         client, parts = self._client, self._parts
         waiting: set[int] = set()
         is_over = False
@@ -238,10 +256,12 @@ class _Reader:
             for shard in self._order:
                 if self._ask(shard, self._left_ms()):
                     waiting.add(shard)
+
             calls = list(parts.open.values())
             yield calls if len(calls) == len(self._order) else (*calls, client.tick())
-            # A shard without a primary is tried again.
+            # A call that was never sent, for lack of a primary, is tried again.
             is_over = any(c.shard in waiting and c.sent for c in parts.collect())
+
         for call in parts.open.values():
             client.interrupt(call)
         yield from parts.wait(self._order, client.is_late)
@@ -252,11 +272,13 @@ def _has_no_primary(call: Call) -> bool:
 
 
 def _order(client: Caller, ids: list[int]) -> list[int]:
-    """This node's shards and then the others, each from a start that moves on."""
+    """The order in which to ask the shards: usually this node's first. Within the local
+    and the remote shards, the first one changes with each read."""
     turn = client.notes.get("reads")
     if not isinstance(turn, int):  # Connections that read only once must vary too.
         turn = random.randrange(1 << 20)
     client.notes["reads"] = turn + 1
+
     rounds, step = divmod(turn, _REMOTE_FIRST_EVERY)
     local = _rotated([id_ for id_ in ids if client.shards.is_local(id_)], turn - rounds)
     remote = [id_ for id_ in ids if id_ not in local]
@@ -273,7 +295,8 @@ def _rotated(ids: list[int], by: int) -> list[int]:
 
 
 def _has_entries(reply: bytes, resp: int) -> bool:
-    """A read of pending entries also lists the streams that have none."""
+    """Whether the reply has any entry. A read of pending entries also lists the streams
+    that have none."""
     if not replies.is_streams(reply):
         return False
     return not reply.endswith(b"*0\r\n") or any(
@@ -290,15 +313,20 @@ def _streams(reply: bytes, resp: int) -> list[Sequence[bytes]]:
 
 
 def _merge_replies(client: Caller, read: _Read, calls: Sequence[Call]) -> bytes:
-    """Entries that were claimed are always delivered. Another shard's error then
-    waits for a read that finds none."""
+    """Join the shards' replies, with the streams in the request's order.
+
+    Entries that were claimed are always delivered. Another shard's error is then
+    dropped, and is reported only by a read that finds no entries.
+    """
     found = [call.reply for call in calls if replies.is_streams(call.reply)]
     if not (read.for_group and any(_has_entries(one, client.resp) for one in found)):
         refusal = first_error(client, calls)
         if refusal is not None:
             return refusal
+
     if len(found) <= 1:
         return found[0] if found else calls[0].reply
+
     places = {key: at for at, key in enumerate(read.keys)}
     streams = [stream for reply in found for stream in _streams(reply, client.resp)]
     streams.sort(key=lambda stream: places[replies.text(stream[0])])

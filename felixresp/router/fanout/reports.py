@@ -23,7 +23,8 @@ _CLIENT = re.compile(rb"id=(\d+) .*? idle=(\d+) flags=(\S+) ")
 
 
 def client_list(client: Caller, request: list[bytes]) -> Operation:
-    """A client has a link to each shard that it uses: show the one most in use."""
+    """Run CLIENT LIST. A client has a link to each shard that it uses: show one that
+    has a state, such as blocked or subscribed, or else the least idle."""
 
     def merge(found: Sequence[bytes]) -> bytes:
         best: dict[int, tuple[tuple[bool, int], bytes]] = {}
@@ -97,7 +98,7 @@ def latency_histogram(client: Caller, request: list[bytes]) -> Operation:
 
 
 def memory_stats(client: Caller, request: list[bytes]) -> Operation:
-    """Sizes are added. Of ratios and means the highest is shown."""
+    """Run MEMORY STATS. Sizes are added; of ratios and means the highest is shown."""
 
     def add(name: bytes, values: Sequence[bytes]) -> bytes:
         if values[0].startswith((b"*", b"%")):
@@ -113,7 +114,7 @@ def memory_stats(client: Caller, request: list[bytes]) -> Operation:
 
 
 def texts_by_shard(client: Caller, request: list[bytes]) -> Operation:
-    """A report for people: each shard's under its heading."""
+    """Join reports that are text for people, each under the heading of its shard."""
     calls = yield from ask_all(client, request)
     if all(replies.is_error(call.reply) for call in calls):
         return first_error(client, calls) or b""
@@ -140,7 +141,8 @@ def lowest_of_each(found: Sequence[bytes]) -> bytes:
 
 
 def script_list(client: Caller, request: list[bytes]) -> Operation:
-    """A page ends where the first shard's ends, so that the next one skips nothing."""
+    """Run SCRIPT LIST. The merged page ends at the lowest of the shards' last scripts,
+    so that the next page skips none."""
 
     def merge(found: Sequence[bytes]) -> bytes:
         pages = [page for page in map(fields, found) if page]
