@@ -8,7 +8,7 @@ from math import frexp, inf, isinf, isnan, nan
 from typing import Final
 
 _INTEGRAL_MAX: Final = 2.0**62  # Up to here a whole number is written in full.
-_DIGITS_MAX: Final = 300  # Fewer cannot overflow.
+_DIGITS_MAX: Final = 300  # An integer with fewer digits cannot overflow a double.
 _DECIMAL: Final = re.compile(
     rb"[+-]?(\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?", re.IGNORECASE
 )
@@ -29,11 +29,14 @@ _POWERS: Final[dict[int, tuple[int, int, int]]] = {}  # By binary exponent.
 def parse_double(text: bytes, *, saturate: bool = False) -> float:
     """Parse as C's strtod does; NaN if invalid. A number beyond a double's range is
     invalid too, or with ``saturate`` becomes infinity or zero."""
-    if len(text) < _DIGITS_MAX and text.isdigit():  # Most scores are times.
+    # Fast path: most scores are timestamps.
+    if len(text) < _DIGITS_MAX and text.isdigit():
         return float(text)
+
     infinity = _INFINITIES.get(text.lower())
     if infinity is not None:
         return infinity
+
     found = _DECIMAL.fullmatch(text)
     if found is not None:
         number = float(text)
@@ -45,6 +48,7 @@ def parse_double(text: bytes, *, saturate: bool = False) -> float:
             number = float.fromhex(text.decode())
         except OverflowError:
             number = -inf if text.startswith(b"-") else inf
+
     out_of_range = isinf(number) or (number == 0 and found[1].strip(b"0."))
     return nan if out_of_range and not saturate else number
 
@@ -83,6 +87,7 @@ def _grisu2(number: float) -> tuple[bytes, int]:
     middle = int(fraction * 2.0**64)
     gap = 1 << (10 + max(0, -1021 - exponent))  # Half the way to the next double.
     gap_below = gap >> 1 if fraction == 0.5 and exponent > -1021 else gap
+
     factor, shift, power = _POWERS.get(exponent) or _power_of_ten(exponent)
     high = (((middle + gap) * factor + _HALF) >> 64) - 1
     low = (((middle - gap_below) * factor + _HALF) >> 64) + 1
@@ -99,6 +104,7 @@ def _grisu2(number: float) -> tuple[bytes, int]:
     while rest + unit <= width and 2 * (above - rest) > unit:  # Approach the number.
         digits -= 1
         rest += unit
+
     text = b"%d" % digits
     short = text.rstrip(b"0")
     return short, place - 20 - power + len(text) - len(short)

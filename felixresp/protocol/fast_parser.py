@@ -18,12 +18,13 @@ from felixresp.build_info import COMPILED
 if COMPILED:
     from felixresp import native
 
-# hiredis would allocate memory for a large count, and would turn a set into a list.
+# Input that hiredis must not see: it would allocate memory for an array count of six
+# digits or more, and would turn a RESP3 set into a list.
 _COUNT_LINE_BYTES = 7
 _UNUSUAL = re.compile(rb"\*\d{6}|~\d")
 # TypeError comes from a map whose key is a list or a map.
 _HIREDIS_ERRORS = (hiredis.HiredisError, TypeError, ValueError)
-# Each starts with the line end of the preceding line.
+# Each header starts with the CRLF that ends the line before it.
 _BULK_HEADERS = [b"\r\n$%d\r\n" % size for size in range(256)]
 
 
@@ -41,6 +42,7 @@ class _HiredisParser:
     def take(self, data: bytes, requests: list[list[bytes]]) -> int:
         if not data.startswith(b"*"):
             return len(data)
+
         # One request, perhaps with the ID * in it, is by far the most common.
         if (
             data.count(b"*") - data.count(b"\n*\r\n") == 1
@@ -62,6 +64,7 @@ class _HiredisParser:
     def _take_several(self, data: bytes, requests: list[list[bytes]]) -> int:
         if _UNUSUAL.search(data):
             return len(data)
+
         reader = self._reader
         reader.feed(data)
         found: list[list[bytes]] = []
@@ -71,6 +74,7 @@ class _HiredisParser:
             canonical = b"".join(map(_canonical, found))
         except _HIREDIS_ERRORS:
             canonical = b""
+
         accepted = bool(canonical) and data.startswith(canonical)
         if not accepted or len(canonical) < len(data):
             self._reader = hiredis.Reader()  # The old one may hold a partial request.
@@ -98,6 +102,7 @@ def _canonical(request: Sequence[bytes]) -> bytes:
     """Encode a request in canonical RESP. Raises TypeError if it is not a request."""
     if type(request) is not list or not request:
         raise TypeError
+
     if len(request) == 5:  # XADD key * field value needs no loop.
         a, b, c, d, e = request
         lines = _BULK_HEADERS
@@ -107,6 +112,7 @@ def _canonical(request: Sequence[bytes]) -> bytes:
                 b"*5", lines[len(a)], a, lines[len(b)], b, lines[len(c)], c,
                 lines[len(d)], d, lines[len(e)], e, b"\r\n",
             ))
+
             # fmt: on
     parts = [b"*%d" % len(request)]
     for argument in request:

@@ -87,8 +87,10 @@ class Parser:
         self.trusted = trusted
         self.error: ProtocolError | None = None
         self.more = False
+
         self._data = b""
         self._pos = 0
+
         self._args: list[bytes] | None = None  # Arguments of an incomplete request.
         self._args_bytes = 0
         self._missing_args = 0  # Arguments still to come.
@@ -115,6 +117,7 @@ class Parser:
     def feed(self, data: bytes) -> list[list[bytes]]:
         """The requests that ``data`` completes."""
         requests: list[list[bytes]] = []
+
         # The fast path is tried only once, because it scans all remaining input.
         try_fast_path = self.trusted
         if (
@@ -130,6 +133,7 @@ class Parser:
             data = data[-remaining:]
         elif self.error is not None:
             return requests
+
         if data:
             self._data = self._data[self._pos :] + data if self._data else data
             self._pos = 0
@@ -141,8 +145,10 @@ class Parser:
             self.more = False
             self._data, self._args, self._pieces = b"", None, []
             return requests
+
         self.more = bool(requests) and not self.trusted and self._pos < len(self._data)
-        # Otherwise it is trimmed when more data arrives.
+        # Drop the parsed input. While more requests wait, that would copy the rest for
+        # each of them, so it is left until new data arrives.
         if self._pos and not self.more:
             self._data = self._data[self._pos :]
             self._pos = 0
@@ -169,6 +175,7 @@ class Parser:
                 is_complete = self._read_bulk_header()
             else:
                 is_complete = self._read_bulk(requests)
+
             if not is_complete or (requests and not self.trusted):
                 break
         self._check_size()
@@ -191,6 +198,7 @@ class Parser:
         million. The last one, and anything unusual, is left to the general code."""
         data, at, args = self._data, self._pos, self._args
         assert args is not None
+
         before = len(args)
         limit = before + self._missing_args - 1
         while len(args) < limit:
@@ -202,6 +210,7 @@ class Parser:
             args.append(data[start:end])
             self._args_bytes += size + _ARGUMENT_OVERHEAD_BYTES
             at = end + 2
+
         self._missing_args -= len(args) - before
         self._pos = at
 
@@ -211,6 +220,7 @@ class Parser:
             return False
         if line[:1] != b"$":
             raise ProtocolError(b"expected '$', got '%b'" % (line[:1] or b" "))
+
         size = _parse_integer(line[1:])
         if size is None or not 0 <= size <= self._settings.proto_max_bulk_len:
             is_long = self.trusted and size is not None and size > 0
@@ -230,11 +240,13 @@ class Parser:
             self._pieces.append(piece)
             self._pieces_bytes += len(piece)
             return False
+
         if self._pieces and len(piece) > 1:  # Copies a large argument only once.
             argument = b"".join((*self._pieces, piece[:-2]))
         else:
             argument = b"".join((*self._pieces, piece))[:-2]
         self._pieces, self._pieces_bytes = [], 0
+
         assert self._args is not None
         self._args.append(argument)
         self._args_bytes += self._bulk_bytes + _ARGUMENT_OVERHEAD_BYTES
@@ -252,6 +264,7 @@ class Parser:
             if len(self._data) - start > INLINE_BYTES_MAX:
                 raise ProtocolError(_BIG_INLINE)
             return False
+
         self._pos = end + 1
         args = split_inline(self._data[start:end].removesuffix(b"\r"))
         if args is None:
@@ -287,9 +300,11 @@ def split_inline(line: bytes) -> list[bytes] | None:
             pos += 1
         if pos == len(line):
             return args
+
         found = _ARGUMENT.match(line, pos)
         if found is None:
             return None
+
         plain, double, single = found.groups()
         if double is not None:
             plain += _ESCAPE.sub(_unescape, double)

@@ -1,11 +1,11 @@
 """The probes of ``felixresp ping``.
 
-The plain one is a request. Any server echoes it. A standby, which proxies all other
+The plain probe is a PING that servers echo. A standby, which proxies all other
 requests, answers it itself. A router passes it to all shards.
 
-That of ``--live`` and ``--ready`` is a datagram to an abstract Unix socket, which is
-named after the server's address. The answer is ``+`` and why the server is not ready,
-if it is not. Before it a node may send ``-`` and what it still waits for.
+The probe of ``--live`` and ``--ready`` is a datagram to an abstract Unix socket, which
+is named after the server's address. The answer is ``+``, followed by a reason if the
+server is not ready. Before that, a node may send ``-`` and what it still waits for.
 """
 
 import os
@@ -19,7 +19,8 @@ DATAGRAM_BYTES_MAX: Final = 1024
 
 
 def probe_address(address: Any) -> bytes:
-    """For the server at a socket's address: a path, or a numeric host and a port."""
+    """The name of the probe socket for the server at ``address``, which is a path, or a
+    numeric host and a port."""
     if isinstance(address, str):  # A path may be too long for the name.
         name = sha256(os.fsencode(os.path.realpath(address))).hexdigest()
     else:

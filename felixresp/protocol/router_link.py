@@ -23,12 +23,13 @@ PERMIT: Final = b"permit"  # Reply OK if the request that follows is allowed.
 DISCARD: Final = b"discard"  # End MULTI. No reply.
 RESUME: Final = b"resume"  # Begin MULTI, and skip this many replies. No reply.
 WAKE: Final = b"wake"  # End the preceding request's wait, as at its timeout. No reply.
-# From version 2 on:
+# The next two exist from version 2 on.
 GIVE_BACK: Final = b"give-back"  # Undo the last reply's deliveries. Replies 1, or 0.
-ELSEWHERE: Final = b"elsewhere"  # The client's shard channels at others. No reply.
+# Gives the number of shard channels that the client has at other shards. No reply.
+ELSEWHERE: Final = b"elsewhere"
 
-# Any input tells the shard that its last pop has reached the client. This has no other
-# meaning: it is an empty request.
+# An empty request. Like any input, it tells the shard that the reply to its last
+# blocking pop has reached the client.
 CONFIRM: Final = b"\r\n"
 DISMISSED: Final = b"\0\r\n"  # The client is to be disconnected, not just this link.
 # From version 2 on: the link has reached ``timeout``, and is closed unless input comes.
@@ -65,7 +66,7 @@ class Report(NamedTuple):
     tracks: bool = False
     monitors: bool = False
     limits: Sequence[int] = ()  # The values of LIMITS.
-    version: int = 1  # The link's. Version 1 has only the fields before this one.
+    version: int = 1  # The link's version. Version 1 sends only the fields above.
     shard_channels: int = 0
 
     def encode(self) -> bytes:
