@@ -29,7 +29,10 @@ def is_any_unfinished(places: list[Place]) -> RoundTrips[bool]:
             return True
         levels.append(list(jobs))
         places = yield from _awaited_children(jobs)
-    for level in reversed(levels[:-1]):  # A child resumes its parent before it ends.
+
+    # Read the upper levels again, from the bottom up. A child resumes its parent before
+    # it ends, so a parent may have become unfinished since it was read.
+    for level in reversed(levels[:-1]):
         if _has_unfinished((yield from _read(level))):
             return True
     return False
@@ -61,7 +64,8 @@ def _awaited_children(jobs: dict[Place, _Job]) -> RoundTrips[list[Place]]:
         batch = keys[start : start + _BATCH]
         replies = yield [("HKEYS", key) for key in batch]
         for key, names in zip(batch, replies, strict=True):
-            # With empty values, a join that has raised counts as ended.
+            # Only the names were read. With empty values, open_joins() takes a join
+            # that has raised ChildFailed for ended.
             present = dict.fromkeys(names if isinstance(names, list) else (), "")
             for step in open_joins(present):
                 (stored,) = yield [("HGETALL", key)]

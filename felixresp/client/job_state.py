@@ -1,7 +1,7 @@
 """Where a job is now, for ``Job.state()`` and ``felixresp jobs show``.
 
-The server tells the state of a job that is in its queue. That of any other follows from
-its stored result.
+The server tells the state of a job that is in its queue. For a job that has left its
+queue, the state follows from the stored result.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from felixresp.client.cancelling import UNFINISHED, read_jobs
 from felixresp.client.round_trips import RoundTrips, ask, fields_of
 from felixresp.job_format import job_id_of, result_key, status_of
 
-# In this order, a job that comes due or is cancelled during a search is not missed.
+# The parts of a queue that XJOB SCAN searches. Jobs move through them in this order, so
+# one that comes due or is cancelled during a search is not missed.
 EVERYWHERE = "scheduled", "all", "cancelling"
 _NEWER_STATES = "suspended", "cancelling"
 _CRON_RUN = re.compile(r".*(?P<entry_id>[0-9]{13}-[0-9]{1,19})", re.DOTALL)
@@ -26,7 +27,7 @@ class Located(NamedTuple):
 
     state: str
     stream: str = ""
-    entry_id: str = ""  # Or a ticket.
+    entry_id: str = ""  # For a scheduled job, its ticket.
     result: str = ""
 
 
@@ -36,17 +37,20 @@ def search_queue(
     job_id: str,
     prefer: Collection[str] = UNFINISHED,
 ) -> RoundTrips[Located | None]:
-    """Search the streams for the job with this own ID. Raises error replies.
+    """Search the streams for the job with this job ID. Raises error replies.
 
     Of several such jobs, return the first whose state is in ``prefer``, or else the
     last dead letter, or else the last.
     """
-    if cron_run := _CRON_RUN.fullmatch(job_id):  # No field has such an ID.
+    # The job ID of a cron run ends in its entry ID. No field holds it, so a scan would
+    # not find it.
+    if cron_run := _CRON_RUN.fullmatch(job_id):
         places = [(stream, cron_run["entry_id"]) for stream in streams]
         rows = yield from read_jobs(places, group)
         for stream, row in zip(streams, rows, strict=True):
             if job := located(stream, row, job_id):
                 return job
+
     best: Located | None = None
     for part in EVERYWHERE:
         for stream in streams:
@@ -66,15 +70,17 @@ def search_queue(
 def scan_for(
     job_id: str, stream: str, group: str, part: str, cursor: str, count: int = 100
 ) -> RoundTrips[tuple[str, list[Located]]]:
-    """Send one XJOB SCAN. Return the next cursor, and the jobs with this own ID."""
+    """Send one XJOB SCAN. Return the next cursor, and the jobs with this job ID."""
     scan = "XJOB", "SCAN", stream, group, part, cursor, "COUNT", count
     (reply,) = yield [(*scan, "ID", job_id)]
-    if lacks_option(reply):  # Before 0.7.0.
+    if lacks_option(reply):  # A server before 0.7.0 has no option ID.
         (reply,) = yield [(*scan, "TEXT", job_id)]
+
     if isinstance(reply, Exception):
         if lacks_state(part, reply) or str(reply).startswith("NOGROUP"):
             return "0", []
         raise reply
+
     next_cursor, rows, *_ = reply
     jobs = (located(stream, fields_of(row), job_id) for row in rows)
     return next_cursor, [job for job in jobs if job]

@@ -17,6 +17,7 @@ def replace_failures(results: Sequence[Result]) -> RoundTrips[list[Any]]:
     """
     failures = [one for one in results if status_of(one.record) == "FAILED"]
     stored = yield [("GET", failure.key) for failure in failures]
+
     writes: list[Command] = []
     for failure, old in zip(failures, stored, strict=True):
         if isinstance(old, str) and status_of(old) == "FAILED":

@@ -36,7 +36,7 @@ def raise_first_error(replies: Sequence[Any], *, ignored: tuple[str, ...] = ()) 
 def fields_of(reply: Any) -> dict[str, Any]:
     """Convert a flat list of names and values to a dict.
 
-    That is empty for an error reply. As on the server, the first of equal names counts.
+    An error reply gives an empty dict. As on the server, the first of equal names wins.
     """
     words = reply if isinstance(reply, list) else []
     return dict(zip(words[-2::-2], words[::-2], strict=True))

@@ -21,7 +21,7 @@ def as_word(value: object) -> str | bytes | int:
     if isinstance(value, bool):
         return "yes" if value else "no"
 
-    # The server refuses a wrong text by its setting's name. redis-py would refuse a
-    # wrong type without that name.
+    # Send any other type as text: the server's error for a wrong value names the
+    # setting, whereas redis-py's error for a wrong type would not.
     value = int_if_whole(value)
     return value if isinstance(value, str | bytes | int) else str(value)

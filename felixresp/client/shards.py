@@ -29,7 +29,8 @@ class ShardDown(FatalError):
 
 @dataclass(frozen=True, slots=True)
 class Shard:
-    """A shard and its range of slots. In the databases 1 to 15 one has all slots."""
+    """A shard and its range of slots. Each of the databases 1 to 15 lies on a single
+    shard, which is listed with all slots."""
 
     id: int = 0
     up: bool = True

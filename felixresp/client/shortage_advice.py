@@ -44,13 +44,16 @@ def advise(health: StoreHealth, url: ServerUrl) -> list[Advice]:
     by_cause = {
         cause: [one for one in health.full if one.cause == cause] for cause in _TITLES
     }
+
     checkpoints = []
     if shards := sum(health.checkpoint_errors.values()):
-        # A journal that no checkpoint shortens is reported as a full disk.
+        # If checkpoints fail, the journal fills up, which the shard reports as a full
+        # disk. Advise on the checkpoints then, not on the disk.
         if refuses := 0 < len(by_cause["disk"]) <= shards:
             del by_cause["disk"]
         error = min(health.checkpoint_errors)
         checkpoints.append(_checkpoint_advice(error, shards, refuses_writes=refuses))
+
     return [_advice(alike, url) for alike in by_cause.values() if alike] + checkpoints
 
 
@@ -68,12 +71,14 @@ def _advice(alike: Sequence[Shortage], url: ServerUrl) -> Advice:
         title += f" in shard {worst.shard}"
     if len(alike) > 1:
         title += f" and {len(alike) - 1} more"
+
     if worst.cause == "maxmemory":
         text = f"{_usage(worst)} {_REFUSED}"
         remedies = list(_remedies(worst))
     else:
         text = f"{_REFUSED} {_NEXT_STEPS[worst.cause]}"
         remedies = [_LARGEST_KEYS]
+
     program = shlex.join(url.redis_cli(as_same_user=worst.may_configure))
     return Advice(title, text, [(why, f"{program} {args}") for why, args in remedies])
 

@@ -29,7 +29,8 @@ class Shortage:
 @dataclass(frozen=True, slots=True)
 class StoreHealth:
     full: Sequence[Shortage] = ()
-    # The number of shards by error, other than a shortage. Empty before 0.6.0.
+    # For each error of checkpoints, other than a shortage: how many shards have it.
+    # Empty before 0.6.0.
     checkpoint_errors: Mapping[str, int] = field(default_factory=dict)
 
 
@@ -45,12 +46,15 @@ def ask_shortages() -> RoundTrips[StoreHealth]:
         return read_shortages(reply)
     if "syntax error" not in str(reply):
         return StoreHealth()
+
+    # An older server lacks the option FULL.
     (info,) = yield [("INFO", "server", "memory", "persistence")]
     return StoreHealth(_from_info(info) if isinstance(info, str) else ())
 
 
 def _from_info(text: str) -> list[Shortage]:
-    """Read what a server before 0.5.0 tells. Of its shards it has only sums."""
+    """Read the shortages from INFO, for a server before 0.5.0. INFO has only sums over
+    the shards, so the sizes are averages."""
     info = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
     shards = int(info.get("shards", 1)) - int(info.get("shards_missing", 0))
     limit = int(info.get("maxmemory", 0)) // shards

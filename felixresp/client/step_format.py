@@ -89,6 +89,7 @@ class Parent(NamedTuple):
             "".join([stream, job_id, entry_id, step]).encode(errors="surrogateescape")
         except (ValueError, TypeError, RecursionError):
             return None
+
         if type(position) is not int or type(size) is not int:
             return None
         return_exceptions = optional[:1] == [True]
@@ -114,7 +115,7 @@ def joins(fields: Mapping[str, str]) -> set[str]:
 def open_joins(fields: Mapping[str, str]) -> set[str]:
     """Return the joins that keep a hash of outcomes.
 
-    They wait, or have raised ChildFailed.
+    Those are the joins that still wait, or have raised ChildFailed.
     """
     return {
         name for name in joins(fields) if not has_succeeded(fields.get(f"step:{name}"))
@@ -126,7 +127,7 @@ def children(
 ) -> Iterator[tuple[int, tuple[str, str]]]:
     """Yield each child's position in the join, and its stream and entry ID.
 
-    One that a full queue has refused is null in its batch, and is left out.
+    A child that a full queue has refused is stored as null, and is left out.
     """
     start = 0
     while text := fields.get(f"sent:{step}:{start}"):

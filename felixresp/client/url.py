@@ -59,12 +59,14 @@ class ServerUrl:
         parts = _split(url.strip())
         # If an option repeats, its first value wins.
         options = dict(reversed(parse_qsl(parts.query)))
+
         is_socket = parts.scheme == "unix"
         in_path = "" if is_socket else unquote(parts.path).strip("/")
         database = options.get("db", in_path)
         if not (_DATABASE.fullmatch(in_path) and _DATABASE.fullmatch(database)):
             msg = f"{_MISTAKE} the database is not a number; {_ESCAPE}"
             raise BadUrl(msg)
+
         address = parts.netloc.rpartition("@")[2]
         query = f"db={int(database)}" if int(database or 0) != int(in_path or 0) else ""
         return cls(
@@ -85,9 +87,11 @@ class ServerUrl:
         if self.scheme == "unix":
             query = f"?db={self.database}" if self.database else ""
             return f"unix://{user}{quote(self.path)}{query}"
+
         host = quote(self.host, safe=":")
         address = f"[{host}]:{self.port}" if ":" in host else f"{host}:{self.port}"
         path = f"/{self.database}" if self.database else ""
+
         tls = sorted(
             (name, value)
             for name, value in self.options.items()
@@ -105,6 +109,7 @@ class ServerUrl:
             words += ["-h", self.host, "-p", str(self.port)]
         if self.database:
             words += ["-n", str(self.database)]
+
         if self.scheme == "rediss":
             words.append("--tls")
             for option, flag in _REDIS_CLI_FLAGS.items():
@@ -112,6 +117,7 @@ class ServerUrl:
                     words += [flag, self.options[option]]
             if self.options.get("ssl_cert_reqs") == "none":
                 words.append("--insecure")
+
         if self.user and as_same_user:
             words += ["--user", self.user]
         if self.user or self.password:
@@ -124,9 +130,11 @@ class ServerUrl:
             if self.options.get(option, "no").lower() not in _FALSE:
                 msg = f"OCSP is not supported: take {option} out of the URL"
                 raise BadUrl(msg)
+
         context = ssl.create_default_context()
         # Python 3.13 and later reject CA certificates that redis-cli accepts.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+
         for option in self.options:
             try:
                 _set_tls_option(context, option, self.options)
@@ -148,6 +156,7 @@ def own_url(environment: Mapping[str, str]) -> str:
         host = "127.0.0.1"
     elif ":" in host:
         host = "[::1]" if host in ("::", "::*") else f"[{host}]"
+
     port = setting("PORT")
     if port == "0" and (path := setting("UNIXSOCKET")):
         return f"unix://{quote(os.path.abspath(path))}"
@@ -172,6 +181,7 @@ def _split(url: str) -> SplitResult:
     if parts.scheme not in ("redis", "rediss", "unix"):
         msg = f"the URL must be {FORMS}"
         raise BadUrl(msg)
+
     pairs = (pair.partition("=") for pair in parts.query.split("&"))
     query_parts = [
         key if key.startswith(_MAY_HAVE_AT) else key + value for key, _, value in pairs
@@ -183,6 +193,7 @@ def _split(url: str) -> SplitResult:
     if is_misplaced or "@" in "".join((*query_parts, parts.fragment)):
         msg = f"{_MISTAKE} the password is out of place; {_ESCAPE}"
         raise BadUrl(msg)
+
     if not _HOST.fullmatch(parts.hostname or "localhost"):
         msg = f"{_MISTAKE} the host is neither a name nor an address; {_ESCAPE}"
         raise BadUrl(msg)

@@ -1,8 +1,9 @@
 """End the wait of a suspended job: with its children's outcomes, or with a signal.
 
-A job is suspended only if its counter ``wakes`` is what it read at its start. So
-whoever raises the counter, and then sends XJOB RUN, cannot be missed. All of this may
-be repeated, and no transaction spans two slots.
+A job is suspended only if its counter ``wakes`` has not changed during its run. So a
+sender first increments the counter, and then sends XJOB RUN. In the other order, the
+job could be suspended between the two, and miss the wake-up. All of this may be
+repeated, and no transaction spans two slots.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ from felixresp.job_format import GROUP, result_key, status_of
 
 
 class Report(NamedTuple):
-    """A child's outcome. It must reach the parent before the child is settled."""
+    """A child's outcome. It must reach the parent before the child is acked or
+    dead-lettered, or a crash in between would lose it."""
 
     parent: Parent
     record: str
@@ -60,15 +62,16 @@ def send_reports(reports: Sequence[Report]) -> RoundTrips[None]:
     All the parents must be in one stream.
     """
     stream = reports[0].parent.stream
-    joins: dict[_Join, list[str | int]] = {}  # With their successes.
+    joins: dict[_Join, list[str | int]] = {}  # The positions and records of successes.
     writes: list[Command] = []
     for parent, record in reports:
         join = _Join(stream, parent.job_id, parent.step, parent.size)
         successes = joins.setdefault(join, [])
-        if is_error(record):  # It must not replace the success of another run.
+        if is_error(record):  # An error must not replace the success of another run.
             writes.append(("HSETNX", join.outcomes_key, parent.position, record))
         else:
             successes += parent.position, record
+
     reads: list[Command] = []
     for join, successes in joins.items():
         key = join.outcomes_key
@@ -78,15 +81,17 @@ def send_reports(reports: Sequence[Report]) -> RoundTrips[None]:
         reads.append(("HLEN", key))
         reads.append(("HMGET", join.parent_key, "entry", f"step:{join.step}"))
     replies = yield from in_transaction(*writes, *reads)
+
     read_replies = iter(replies[len(writes) :])
     for join in joins:
         received = next(read_replies)
         entry_id, step_record = next(read_replies)
+        # The parent has finished or is past this join, so nobody reads the outcomes.
         if not entry_id or has_succeeded(step_record):
             yield from ask(("DEL", join.outcomes_key))
-        elif (
-            step_record is None and received >= join.size
-        ):  # Not after a handled ChildFailed.
+        elif step_record is None and received >= join.size:
+            # All outcomes are in, and the join has not ended. One that has ended in a
+            # handled ChildFailed keeps its outcomes, but wakes nobody.
             yield from _wake_parent(join, entry_id)
 
 
@@ -99,9 +104,11 @@ def _wake_parent(join: _Join, entry_id: str) -> RoundTrips[None]:
         ("HEXISTS", key, f"failed:{join.step}"),
         ("HEXISTS", key, "entry"),
     )
-    if not is_unfinished:  # The counter has made a new hash.
+
+    # If the parent has finished meanwhile, HINCRBY has created its hash again.
+    if not is_unfinished:
         yield from ask(("HDEL", key, "wakes"))
-    elif received >= join.size:  # Or else the parent has come first.
+    elif received >= join.size:  # Otherwise the parent has already taken the outcomes.
         if has_failed:
             yield from _wake(("XDLQ", "REDRIVE", join.stream, GROUP, entry_id))
         else:
@@ -109,14 +116,18 @@ def _wake_parent(join: _Join, entry_id: str) -> RoundTrips[None]:
 
 
 def wake_parents(parents: Iterable[Parent]) -> RoundTrips[None]:
-    """Make the parents of cancelled jobs look at their children now, as far as the user
-    may: they look within an hour anyway. A producer may not send a report."""
+    """Wake the parents of cancelled jobs, so that they check their children now.
+
+    No report is sent, since a producer may lack the permission. Errors are ignored: a
+    parent checks its children within an hour anyway.
+    """
     joins = [
         _Join(parent.stream, parent.job_id, parent.step, parent.size)
         for parent in parents
     ]
     entries = yield [("HGET", join.parent_key, "entry") for join in joins]
     ended = yield [("HEXISTS", join.parent_key, f"step:{join.step}") for join in joins]
+
     commands: list[Command] = []
     for join, entry_id, has_ended in zip(joins, entries, ended, strict=True):
         if isinstance(entry_id, str) and not has_ended:
@@ -134,10 +145,13 @@ def send_signal(
     results = yield from ask(*(("GET", result_key(one, job_id)) for one in streams))
     if any(result and status_of(result) != "FAILED" for result in results):
         return True
+
+    # Store the signal where the job has begun. If it has not, store it everywhere.
     if len(streams) > 1:
         checks = [("HEXISTS", steps_key(one, job_id), "entry") for one in streams]
         found = zip(streams, (yield from ask(*checks)), strict=True)
         streams = [one for one, has_begun in found if has_begun] or streams
+
     has_room = True
     for stream in streams:
         key = steps_key(stream, job_id)
@@ -149,7 +163,11 @@ def send_signal(
 def _add_signal(
     stream: str, key: str, name: str, text: str, keep_ms: int
 ) -> RoundTrips[bool]:
-    """Store the value behind the earlier ones, which may not fit the wait's type."""
+    """Store the value in the signal's first free field, and wake the job if it waits.
+
+    Earlier values are not replaced. They may have the wrong type, and then the job
+    needs this one. Return False if all fields are taken.
+    """
     fields = signal_fields(name)
     tried = fields[:1]
     for _ in fields:  # Another sender may take the free field first.
@@ -166,14 +184,17 @@ def _add_signal(
         *_, stored, entry_id, is_awaited, has_begun, has_ended = replies
         if entry_id and (is_awaited or (has_begun and not has_ended)):
             yield from _wake(("XJOB", "RUN", stream, GROUP, entry_id))
+
         if stored == text:
             return True
+
         texts = yield from ask(*(("HGET", key, field) for field in fields))
         if text in texts:
             return True
         if None not in texts:
             break
-        # The first too: if the job frees it just now, no later signal may get ahead.
+        # Try the first field again too. If the job has just freed it, a later signal
+        # could take it and overtake this one.
         tried = [fields[0], fields[texts.index(None)]]
     return False
 
