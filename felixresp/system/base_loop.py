@@ -31,18 +31,21 @@ class SuppressStored(suppress):
 
 
 class _SocketTransport(selector_events._SelectorSocketTransport):  # type: ignore[name-defined,misc]
-    """asyncio's transport keeps bound methods of itself, also once it is closed. No
-    collection would free that cycle; see gc_tuning.py."""
+    """A transport that breaks its reference cycles when it is closed.
+
+    asyncio's keeps bound methods of itself. Once gc_tuning.py has frozen it, no garbage
+    collection would free that cycle.
+    """
 
     def _call_connection_lost(self, exc: BaseException | None) -> None:
-        drop_tracebacks(exc)  # A future would keep its own reference to them.
+        drop_tracebacks(exc)  # Now, or a future would keep the traceback itself.
         try:
             super()._call_connection_lost(exc)
         finally:
             self._read_ready_cb = self._write_ready = None
             if exc is not None:
-                # A StreamReader keeps the error, and is in its traceback once the
-                # task that this has woken has run.
+                # A StreamReader keeps the error, and raises it in the task that wakes
+                # up next. The new traceback refers to the reader, so drop that too.
                 asyncio.get_running_loop().call_soon(drop_tracebacks, exc)
 
 

@@ -25,9 +25,10 @@ from felixresp.system.support import IS_LINUX
 _LOG = logging.getLogger(__name__)
 _TICK_S = 1.0
 _ANSWER_MS: Final = 1000  # A live peer acknowledges a packet within this time.
-_PROBES: Final = 3  # Unanswered ones, as for keepalive.
-_RETRANSMIT_MS: Final = 900_000  # As long as on a socket that is open.
-# Of Linux's tcp_info: probes, last_data_sent, last_data_recv and last_ack_recv.
+_PROBES: Final = 3  # So many unanswered probes mean a dead peer, as for keepalive.
+_RETRANSMIT_MS: Final = 900_000  # As long as Linux retransmits on an open socket.
+# Four fields of Linux's tcp_info: probes, last_data_sent, last_data_recv and
+# last_ack_recv.
 _TCP_INFO: Final = struct.Struct("3xB40xI4xII")
 
 
@@ -41,8 +42,8 @@ class _Silence(NamedTuple):
 @dataclass(slots=True)
 class _Watched:
     sock: socket.socket
-    limit_s: int  # Of silence.
-    due_s: float  # It cannot reach the limit earlier.
+    limit_s: int  # How long the client may be silent.
+    due_s: float  # The earliest time at which its silence can reach the limit.
 
     # The kernel does not tell when it sent a probe, so the checks count them.
     probes_at_limit: int | None = None
@@ -109,8 +110,11 @@ class DeadClientWatch:
 
 
 def _disconnect(sock: socket.socket) -> None:
-    """Make the socket's owner see the end. The kernel retransmits after the close too:
-    a client that was only cut off still waits for its reply, maybe a popped job."""
+    """Shut the socket down, so that its owner reads EOF and closes it.
+
+    The kernel goes on retransmitting after the close: a client that was only cut off
+    still waits for its reply, which may be a popped job.
+    """
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _RETRANSMIT_MS)
     sock.shutdown(socket.SHUT_RDWR)
 

@@ -46,7 +46,7 @@ def keep_alive(sock: socket.socket, seconds: int) -> None:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in (
             ("TCP_KEEPIDLE", seconds),
-            ("TCP_KEEPALIVE", seconds),  # The same on macOS.
+            ("TCP_KEEPALIVE", seconds),  # The name of TCP_KEEPIDLE on macOS.
             ("TCP_KEEPINTVL", max(1, seconds // 3)),
             ("TCP_KEEPCNT", 3),
         ):
@@ -55,9 +55,11 @@ def keep_alive(sock: socket.socket, seconds: int) -> None:
 
 
 def watch_link(sock: socket.socket, seconds: int) -> None:
-    """Like ``keep_alive``, for a connection to another server. It also fails if a
-    request stays unacknowledged for as long, during which TCP sends no probes. That is
-    not for clients, which may be slow to read: see dead_clients.py."""
+    """Like ``keep_alive``, for a connection to another server.
+
+    TCP sends no probes while data is unacknowledged, so that time is limited too. Do
+    not use this for clients: it would disconnect one that is only slow to read.
+    """
     keep_alive(sock, seconds)
     if IS_LINUX:
         timeout_ms = min(2000 * seconds, _INT_MAX)

@@ -24,6 +24,7 @@ def raise_file_limit(wanted: int) -> int:
     needed = wanted + _RESERVED
     if soft == resource.RLIM_INFINITY or soft >= needed:
         return wanted
+
     highest = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
     # macOS reports no hard limit, but has one: kern.maxfilesperproc.
     for limit in (highest, min(highest, _OPEN_MAX)):

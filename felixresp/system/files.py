@@ -1,7 +1,7 @@
 """Durability, preallocation and locks of files, on each system. All raise OSError.
 
-Where Linux has a call for the journal, the name here is that call itself: clients wait
-for it, and a wrapper would cost as much as encoding a frame.
+On Linux, names such as ``fdatasync`` and ``pwrite`` are the functions of ``os`` itself.
+Clients wait for them, and a wrapper would cost as much as encoding a journal frame.
 """
 
 from __future__ import annotations
@@ -27,11 +27,13 @@ DONTNEED: Final[int] = getattr(os, "POSIX_FADV_DONTNEED", 0)
 
 
 def _full_fsync(file: int) -> None:
-    """The fsync of macOS leaves the data in the drive's cache; F_FULLFSYNC does not."""
+    """Flush the file with F_FULLFSYNC, since the fsync of macOS leaves the data in the
+    drive's cache."""
     try:
         fcntl.fcntl(file, _FULL_FSYNC)
     except OSError as error:
-        # After an I/O error an fsync could succeed although the data is lost.
+        # Fall back only if F_FULLFSYNC is unsupported. After an I/O error, an fsync
+        # could succeed although the data is lost.
         if error.errno not in _UNSUPPORTED:
             raise
         os.fsync(file)  # The most that this file system offers.
@@ -49,7 +51,8 @@ fadvise: Callable[[int, int, int, int], None] = getattr(
 
 
 def sync_directory(path: Path) -> None:
-    """Make its entries durable. Windows cannot open a directory."""
+    """Make the directory's entries durable. Does nothing on Windows, which cannot open
+    a directory."""
     if IS_POSIX:
         with _opened(path) as directory:
             fsync(directory)
@@ -104,7 +107,7 @@ def has_record_lock(file: int) -> bool:
 
 
 def extended_attributes(file: Path | int) -> list[str]:
-    """Their names. Python can read them only on Linux."""
+    """The names of the file's extended attributes. Python reads them only on Linux."""
     try:
         return os.listxattr(file) if hasattr(os, "listxattr") else []
     except OSError as error:

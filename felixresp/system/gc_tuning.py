@@ -35,11 +35,14 @@ def gc_paused() -> Iterator[None]:
 
 
 def collect_if_overdue() -> None:
-    """Python counts new objects minus freed ones. Work that frees old objects as fast
+    """Collect garbage if many young objects have piled up without a collection.
+
+    Python counts new objects minus freed ones. So work that frees old objects as fast
     as it keeps new ones, such as replacing jobs by their results, starts no collection,
-    and the first one afterwards would have to look at them all."""
+    and the first one afterwards would have to look at them all.
+    """
     if gc.isenabled() and len(gc.get_objects(_YOUNGEST)) > _YOUNG_MAX:
-        gc.collect()  # Of all that is not frozen.
+        gc.collect()  # Frozen objects are skipped, so this is short.
 
 
 class GCTuner:
@@ -58,7 +61,8 @@ class GCTuner:
     def _on_collection(self, phase: str, info: Mapping[str, int]) -> None:
         if phase != "stop" or info["generation"] == _YOUNGEST:
             return
-        # Python 3.14.1 to 3.14.4 also report increments that leave the new objects
-        # unexamined, with their dead cycles.
+        # Freeze only if the young objects were examined. Python 3.14.1 to 3.14.4 also
+        # report incremental collections that skip them, and their garbage would be
+        # frozen.
         if len(gc.get_objects(_YOUNGEST)) <= _CALLBACK_OBJECTS_MAX:
             gc.freeze()  # Resets the counters, so no full collection follows.

@@ -1,6 +1,9 @@
 """Let other threads run during a long loop of compiled code, which never gives up the
-GIL. Two seconds without a heartbeat cause a failover. This module must stay
-interpreted."""
+GIL.
+
+A thread sends the heartbeats, and two seconds without one cause a failover. This module
+must not be compiled: only the interpreter hands the GIL over.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,12 @@ SLICE: Final = 1024  # Short steps that may run without a break.
 
 
 def let_threads_run() -> None:
-    """Entering the interpreter is enough: a thread that waits gets the GIL."""
+    """Let a waiting thread take the GIL. Calling an interpreted function is enough."""
 
 
 def in_slices(items: Iterable[_T]) -> Iterator[list[_T]]:
-    """Between two slices, a thread that waits gets the GIL. Pairs stay together."""
+    """Yield the items in lists, and let a waiting thread take the GIL between them.
+    SLICE is even, so a field and its value stay together."""
     iterator = iter(items)
     while batch := list(islice(iterator, SLICE)):
         yield batch

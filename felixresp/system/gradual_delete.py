@@ -22,7 +22,8 @@ _STEP_BYTES = 4 * 2**20
 @contextmanager
 def freed_in_steps(path: Path) -> Iterator[None]:
     """Wrap a block that deletes or replaces ``path``, then shrink the old file."""
-    fd = _try_open(path) if IS_LINUX else None  # Only Linux has leases.
+    # Only Linux has file leases, which tell whether another process has the file open.
+    fd = _try_open(path) if IS_LINUX else None
     try:
         yield
         if fd is not None and _is_unreferenced(fd):

@@ -43,6 +43,7 @@ def standard_library_first() -> Iterator[None]:
         for name in names & sys.stdlib_module_names
         if not _is_standard(sys.modules.get(name))
     }
+
     sys.path.sort(key=_is_library, reverse=True)
     try:
         yield

@@ -8,5 +8,5 @@ from functools import cache
 
 @cache
 def libc() -> ctypes.CDLL:
-    """Loaded once: each handle has reference cycles."""
+    """Load the C library, only once: each handle has reference cycles."""
     return ctypes.CDLL(None, use_errno=True)

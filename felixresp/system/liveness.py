@@ -1,7 +1,8 @@
 """Whether this process is alive and ready, as another thread tells a probe.
 
-It is alive once its event loop has run after the question. Work that rightly blocks the
-loop, such as loading the data or a wait for PostgreSQL, counts too, for an hour.
+The process is alive if its event loop runs after the probe has arrived. It also counts
+as alive, for up to an hour, during work that is expected to block the loop, such as
+loading the data or waiting for PostgreSQL.
 """
 
 from __future__ import annotations
@@ -27,17 +28,18 @@ class _State:
 
 
 def watch_loop() -> None:
-    """From now on the running loop has to answer."""
+    """From now on, answer probes only when the running loop gets to them."""
     _State.loop = asyncio.get_running_loop()
 
 
 def set_unready(reason: str | Callable[[], str]) -> None:
-    """Why this process is not ready; empty if it is. Any thread may call a function."""
+    """Set why this process is not ready; empty if it is. If ``reason`` is a function,
+    any thread may call it."""
     _State.unready = reason if callable(reason) else lambda: reason
 
 
 def set_fault(reason: str) -> bool:
-    """Why clients are better off at another server; empty if they are not. Returns
+    """Set why clients are better off at another server; empty if they are not. Returns
     whether a fault has begun or ended."""
     before, _State.fault = _State.fault, reason
     return bool(before) != bool(reason)
@@ -54,18 +56,20 @@ def when_alive(answer: Callable[[str], object]) -> None:
 
 
 def note_alive() -> None:
-    with suppress(IndexError):  # Another thread was first.
+    """Answer the probes that are waiting."""
+    with suppress(IndexError):  # Another thread has taken the last probe.
         while _waiting:
             _waiting.popleft()(_State.unready() or _State.fault)
 
 
 @contextmanager
 def may_block() -> Iterator[None]:
-    """The loop is blocked meanwhile, and that is no hang."""
+    """Wrap work that is expected to block the loop, so that probes see no hang."""
     loop = _State.loop
     if loop is None or _State.blocked_until_s or current_thread() is not main_thread():
         yield
         return
+
     _State.blocked_until_s = loop.time() + _BLOCKED_MAX_S
     try:
         note_alive()

@@ -22,7 +22,8 @@ def adopt_orphans() -> bool:
 
 def reap_orphans(is_awaited: Callable[[int], bool]) -> None:
     """Reap the children that have ended, up to the first whose exit status other code
-    awaits. That one hides the rest until it is reaped, so call this periodically."""
+    awaits. waitid() shows no further child until that one is reaped, so call this
+    periodically."""
     with suppress(ChildProcessError):
         while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
             if is_awaited(ended.si_pid):

@@ -19,7 +19,7 @@ def lacks_memory(error: BaseException | None) -> bool:
             # LMDB has a class of its own by this name.
             type(error).__name__ == "MemoryError"
             or (isinstance(error, OSError) and error.errno == errno.ENOMEM)
-            # There was no room for its stack.
+            # There was no memory for a new thread's stack.
             or (type(error) is RuntimeError and "can't start new thread" in str(error))
         ):
             return True

@@ -22,6 +22,9 @@ def end_with_parent(parent_pid: int) -> None:
     """
     prctl = getattr(libc(), "prctl", None)
     is_set = prctl and prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL)) == 0
+
+    # Check after prctl(): in the other order, the parent could end unnoticed in
+    # between.
     if os.getppid() != parent_pid:
         os._exit(1)
     if not is_set:

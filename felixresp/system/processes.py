@@ -40,6 +40,7 @@ def interruptible_waits() -> Iterator[None]:
     if not IS_POSIX:
         yield
         return
+
     main_thread, ended = threading.get_ident(), threading.Event()
     reading, writing = os.pipe()
     os.set_blocking(writing, False)
@@ -53,6 +54,7 @@ def interruptible_waits() -> Iterator[None]:
     thread.start()
     old_handler = signal.signal(signal.SIGURG, lambda *_: None)
     old_descriptor = signal.set_wakeup_fd(writing, warn_on_full_buffer=False)
+
     try:
         yield
     finally:
@@ -65,7 +67,7 @@ def interruptible_waits() -> Iterator[None]:
 
 
 def is_running(pid: int) -> bool:
-    """Not for Windows, where signal 0 is Ctrl-C."""
+    """Whether the process exists. Not for Windows, where signal 0 is Ctrl-C."""
     try:
         os.kill(pid, 0)
     except PermissionError:
@@ -78,7 +80,7 @@ def is_running(pid: int) -> bool:
 def list_processes() -> Iterator[tuple[int, int, int]]:
     """The ID, the parent and the group of each process. Only Linux tells."""
     for folder in Path("/proc").glob("[0-9]*") if IS_LINUX else ():
-        with suppress(OSError, ValueError):  # It has ended.
+        with suppress(OSError, ValueError):  # The process has ended.
             fields = (folder / "stat").read_bytes().rpartition(b")")[2].split()
             _state, parent, group, *_ = fields
             yield int(folder.name), int(parent), int(group)

@@ -10,13 +10,14 @@ _FIGURES: Final = re.compile(r"\d+")
 
 
 class LoggedReasons:
-    """Reasons that differ only in their figures count as one."""
+    """The reasons logged so far. Those that differ only in their digits count as
+    one."""
 
     def __init__(self) -> None:
         self._kinds: set[str] = set()
 
     def is_new(self, reason: str) -> bool:
-        """If so, the caller logs it."""
+        """Record the reason, and return whether the caller should log it."""
         kind = _FIGURES.sub("", reason)
         if kind in self._kinds or len(self._kinds) >= _REASONS_MAX:
             return False
@@ -27,7 +28,7 @@ class LoggedReasons:
         self._kinds.discard(_FIGURES.sub("", reason))
 
     def clear(self) -> bool:
-        """The failure is over. Returns whether there was one."""
+        """Forget all reasons, as the failure is over. Returns whether there was any."""
         had_any = bool(self._kinds)
         self._kinds.clear()
         return had_any

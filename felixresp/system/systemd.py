@@ -47,7 +47,8 @@ def notify_alive() -> None:
 
 @contextmanager
 def watchdog_relaxed() -> Iterator[None]:
-    """Allow as long as for a start, while a running server loads its data again."""
+    """Extend the watchdog's timeout to an hour, as at startup, while a running server
+    loads its data again."""
     if _period_us():
         _notify(*_watchdog(_HOUR_US))
     try:

@@ -11,7 +11,8 @@ UTC_NAME = b"UTC"
 
 
 def find_zone(name: bytes) -> tzinfo | None:
-    """Return the zone, or None. A name is a path, so only listed ones are opened."""
+    """Return the zone, or None. ZoneInfo opens a name as a path, so only the names that
+    tzdata lists are accepted."""
     if name == UTC_NAME:
         return UTC
     return _load(name) if name in _names() else None
