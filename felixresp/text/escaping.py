@@ -106,6 +106,7 @@ def json_lines(text: str) -> str | None:
         json.loads(text)
     except (ValueError, RecursionError):
         return None
+
     lines, depth, previous = [""], 0, ""
     budget = _INDENT_BASE + _INDENT_PER_CHAR * len(text)
     for token in _JSON_TOKEN.findall(text):
@@ -117,6 +118,7 @@ def json_lines(text: str) -> str | None:
             budget -= 2 * depth
             if budget < 0:
                 return None
+
         lines[-1] += f"{token} " if token == ":" else token
         if token in ("{", "["):
             depth += 1
@@ -153,12 +155,15 @@ def wrapped(text: str, columns: int) -> Sequence[str]:
     """Wrap the text to ``columns``; 0 means no wrapping."""
     if not columns:
         return [text]
+
     lines = [""]
     for word in text.split(" "):
         longer = f"{lines[-1]} {word}" if lines[-1] else word
         if width(longer) <= columns:
             lines[-1] = longer
             continue
+
+        # Start a new line, and split a word that is too long for one.
         at = 0
         while at < len(word):
             fitting = max(1, _fitting(word[at:], columns))

@@ -1,8 +1,8 @@
 """The two spellings of a text that is searched for: ``é``, and JSON's ``\\u00e9``.
 
 Many producers escape the letters beyond ASCII, and the tools show them unescaped. A
-request gives the option TEXT twice, the escaped spelling first: a server before 0.9.0
-then takes only the last, where it would refuse a new option.
+request therefore gives the option TEXT twice, the escaped spelling first. A server
+before 0.9.0 just uses the last TEXT, whereas it would refuse a new option.
 """
 
 from __future__ import annotations
@@ -31,7 +31,11 @@ def text_options(text: bytes) -> tuple[str | bytes, ...]:
 
 
 def kept_spelling(earlier: bytes | None, text: bytes) -> bytes:
-    """Return an earlier TEXT if it is the escaped spelling of this one; else empty."""
+    """Return the escaped spelling to search for besides ``text``; empty for none.
+
+    ``earlier`` is the request's previous TEXT. Normally the last TEXT replaces it, but
+    if it is the escaped spelling of ``text``, both are searched for.
+    """
     return earlier if earlier and earlier == escaped_spelling(text) else b""
 
 
