@@ -66,7 +66,8 @@ from felixresp.system.systemd import (
 )
 
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-# A standby proxies and sends heartbeats while another thread replays frames.
+# A short GIL switch interval: a standby must proxy clients and send heartbeats while
+# another thread replays the journal.
 _STANDBY_SWITCH_S = 0.0002
 _LOADING = "it has not loaded the data yet"
 
@@ -76,7 +77,8 @@ class StartError(Exception):
 
 
 class DataError(StartError):
-    """The store is damaged or unreachable, which stops no other shard."""
+    """The store is damaged or unreachable. In a shard, this does not stop the
+    others."""
 
 
 def run(
@@ -97,24 +99,30 @@ async def serve(
     on_ready: Callable[[Server], object] = lambda _: None,
     clock: SystemClock | None = None,
 ) -> None:
-    """The body of ``run``, and of a shard's process."""
+    """Start the server, serve until it is asked to stop, and stop it. A shard's process
+    calls this directly."""
     loop = asyncio.get_running_loop()
     ping_watchdog(loop)
     clock = clock or SystemClock()
     began_ns = clock.ns()
+
     try:
         certificates = None
-        if settings.tls_port:  # For a shard, its supervisor logs faulty links.
+        # For a shard, the supervisor warns if other servers would refuse the
+        # certificate.
+        if settings.tls_port:
             certificates = Certificates(settings, logs_links=shard is None)
         sockets = await (bind_shard_port if shard else bind_addresses)(settings)
     except InvalidSetting as error:
         raise StartError(str(error)) from None
+
     loop.add_signal_handler(signal.SIGHUP, _on_sighup, settings, certificates)
     watch_loop()
     collect_daily()
     set_unready(_LOADING)
-    if shard is None:  # A shard's supervisor answers for it.
+    if shard is None:  # A shard's supervisor answers the probes for it.
         answer_probes(sock.getsockname() for sock in sockets)
+
     try:
         store = await _choose_store(settings, sockets, certificates, shard)
     except asyncio.CancelledError:  # A standby was asked to stop.
@@ -122,13 +130,15 @@ async def serve(
         unlink_unix_socket(settings, sockets)
         _ignore_signals(loop)
         return
+
     notify_loading()
-    if isinstance(store, SharedStore):  # Its time as a standby is no part of recovery.
+    if isinstance(store, SharedStore):  # The time as a standby is not recovery time.
         began_ns = clock.ns()
     clock.align()  # The system clock may have been set while this server stood by.
     with may_block(), gc_paused():
         server = _open_server(settings, store, clock, certificates, shard)
         gc.freeze()
+
     _fit_maxclients(settings)  # maxclients may come from a host with a higher limit.
     warn_if_unprotected(server, sockets)
     await server.listen([*sockets, *(bind_local(settings) if shard else ())])
@@ -136,11 +146,13 @@ async def serve(
         loop.add_signal_handler(number, _on_stop_signal, server.stopped.set, number)
     gc_tuner = GCTuner()
     gc_tuner.start()
+
     ready = _ready_line(server, (clock.ns() - began_ns) // 1_000_000)
     set_unready("")
     announce(ready)
     on_ready(server)
     notify_ready(ready)
+
     await server.stopped.wait()
     await _stop(server, sockets, gc_tuner)
     _ignore_signals(loop)
@@ -149,14 +161,19 @@ async def serve(
 async def _stop(server: Server, sockets: Sequence[socket], gc_tuner: GCTuner) -> None:
     store, clock = server.dataset.store, server.clock
     set_unready(STOPPING)
+    # If there is a standby, go on serving until it is ready to take over.
     if isinstance(store, SharedStore):
         await store.retire()
+    # Before connections close, let workers save the jobs that they have just popped.
+    # Otherwise those jobs would be lost.
     await server.held_pops.before_stop()
+
     notify_stopping()
     began_ms = clock.now_ms()
     unlink_unix_socket(server.settings, sockets)
     with may_block():
         await server.stop()
+
     gc_tuner.stop()
     gc.freeze()  # Or the exit frees each key, which delays a restart by many seconds.
     log_line(f"stopped in {(clock.now_ms() - began_ms) / 1000:.2f} s", "info")
@@ -206,6 +223,7 @@ async def _choose_store(
         if isinstance(store, SharedStore):
             store.may_take_over = shard.is_mapped if shard else None
             store.gives_way = shard.gives_way if shard else None
+
             # Each proxied client takes two descriptors.
             clients = raise_file_limit(2 * settings.maxclients) // 2
             relay = Relay(store, settings, clients, certificates)
@@ -213,6 +231,7 @@ async def _choose_store(
             if shard is None:  # A shard's supervisor does this.
                 ports = ClientPorts(sockets, settings)
                 CutOffWatch(store, relay, settings, certificates, ports).start()
+
             try:
                 await _stand_by(store, port_in(sockets[0].getsockname()), relay)
             except asyncio.CancelledError:
@@ -232,19 +251,22 @@ async def _stand_by(store: SharedStore, port: int, relay: Relay) -> None:
     assert task is not None
     for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, _on_stop_signal, task.cancel, number)
+
     gc_tuner, interval_s = GCTuner(), sys.getswitchinterval()
     set_unready(lambda: "" if store.is_ready_standby() else _LOADING)
     gc_tuner.start()
     sys.setswitchinterval(_STANDBY_SWITCH_S)
+
     try:
         await store.stand_by(port, relay.follow, rejoin=RESTARTED in os.environ)
     finally:
         sys.setswitchinterval(interval_s)
         gc_tuner.stop()
         gc.freeze()  # No full collection may delay the takeover or the exit.
-    for (
-        number
-    ) in _STOP_SIGNALS:  # Loading blocks the loop, and there is nothing to save yet.
+
+    # From here on a stop signal exits at once: loading blocks the loop, and there is
+    # nothing to save yet.
+    for number in _STOP_SIGNALS:
         signal.signal(number, lambda *_: os._exit(0))
 
 
@@ -316,6 +338,7 @@ def warn_if_unprotected(server: Server, sockets: Sequence[socket]) -> None:
                 certified and speaks_tls(settings, port_in(name))
             ):
                 continue
+
             log_line(
                 f"{address_of(name).decode()} accepts all commands without a password:"
                 f" pass --requirepass, or --protected-mode yes"

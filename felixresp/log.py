@@ -28,7 +28,7 @@ _CHUNK_BYTES = select.PIPE_BUF if hasattr(select, "PIPE_BUF") else 512
 
 
 RESTARTED: Final = "FELIXRESP_RESTARTED"  # Variable set by restart_process().
-RESTART_ENVIRONMENT: Final = {RESTARTED: "1"}  # All that it sets.
+RESTART_ENVIRONMENT: Final = {RESTARTED: "1"}  # All variables that a restart sets.
 _FILE_MODE = 0o640  # The log contains client addresses and key names.
 _HIDDEN: Final[Mapping[str, tuple[str, ...]]] = {
     "debug": (),
@@ -123,9 +123,11 @@ def restart_process(line: str) -> NoReturn:
     if _Log.stopping:
         log_line(line)
         os._exit(0)
+
     log_line(f"{line}: restarting")
     os.environ.update(RESTART_ENVIRONMENT.copy())  # A thread may add to it.
-    # A handler would not survive the exec.
+    # Ignore SIGHUP, which would otherwise kill the new process before it has set its
+    # handler. Unlike a handler, SIG_IGN survives the exec.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     os.execv(sys.executable, sys.orig_argv)
 
@@ -146,6 +148,7 @@ def put(stream: TextIO | None, line: str) -> bool:
     except OSError:  # An in-memory stream, not a file.
         stream.write(line + "\n")
         return True
+
     data = line.encode("utf-8", "backslashreplace") + b"\n"
     try:
         for start in range(0, len(data), _CHUNK_BYTES):

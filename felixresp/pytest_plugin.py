@@ -51,8 +51,9 @@ _BESIDE_TEST_COMMAND = (
 )
 # The fixtures have started a server under felixresp test, in any process of the run.
 _HAS_SECOND_SERVER = pytest.StashKey[bool]()
-_teardowns: dict[object, ExitStack] = {}  # By running test.
-_early_urls: dict[pytest.Config, str] = {}  # Of the runs with felixresp_env.
+_teardowns: dict[object, ExitStack] = {}  # The undo steps of each running test.
+# The URL of the server that felixresp_env has started, by pytest run.
+_early_urls: dict[pytest.Config, str] = {}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -77,8 +78,10 @@ def _start_early(config: pytest.Config, names: list[str]) -> None:
         msg = f"felixresp_env: {error}"
         raise pytest.UsageError(msg) from None
     config.add_cleanup(server.close)
+
     _early_urls[config] = server.url
     config.add_cleanup(partial(_early_urls.__delitem__, config))
+
     patch = pytest.MonkeyPatch()
     config.add_cleanup(patch.undo)
     for name in names:
@@ -107,13 +110,15 @@ def _check_variables(config: pytest.Config) -> None:
 
 
 def _has_early_server(config: pytest.Config, url: str) -> bool:
-    """The scheme and the database may differ."""
+    """Whether the URL names the server that felixresp_env has started. The scheme and
+    the database may differ."""
     return urlsplit(_early_urls[config]).netloc in url.replace("localhost", "127.0.0.1")
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node: Any) -> None:
-    """With pytest-xdist, fixtures run in other processes than the terminal summary."""
+    """Pass a pytest-xdist worker's note of a second server to the main process, which
+    prints the summary."""
     if getattr(node, "workeroutput", {}).get("felixresp_has_second_server"):
         node.config.stash[_HAS_SECOND_SERVER] = True
 
@@ -146,6 +151,7 @@ def felixresp_server(pytestconfig: pytest.Config) -> Iterator[str]:
     if pytestconfig in _early_urls:
         yield _early_urls[pytestconfig]
         return
+
     from felixresp.testing import Server  # noqa: PLC0415
 
     if os.environ.get("FELIXRESP_TEST"):
@@ -161,15 +167,19 @@ def felixresp_url(felixresp_server: str, request: pytest.FixtureRequest) -> str:
     Settings that a test changes with ``CONFIG SET`` stay in effect for later tests.
     Those from ``felixresp_settings`` do not.
     """
-    _teardown(request)  # It then runs after all fixtures that use the server.
+    # Register the teardown first, so that it runs after all fixtures that use the
+    # server.
+    _teardown(request)
     config = request.config
     if config in _early_urls and not _has_early_server(config, felixresp_server):
         pytest.fail(_TWO_SERVERS, pytrace=False)
+
     address = urlsplit(felixresp_server)
     if address.password and _is_temporary(felixresp_server):
         with ExitStack() as stack, _failing_the_test():
             _control(felixresp_server, stack).send(("FLUSHALL",))
         return felixresp_server
+
     host_port = address.hostname, address.port
     with socket.create_connection(host_port, _TIMEOUT_S) as connection:
         connection.sendall(b"FLUSHALL\r\n")
@@ -340,15 +350,16 @@ class Clock:
 
 
 def _is_temporary(url: str) -> bool:
-    """Whether it is a ``Server``'s. A password protects any other from FLUSHALL."""
+    """Whether the URL is that of a ``felixresp.testing.Server``. Only then is its
+    password used, so that a password protects any other server from FLUSHALL."""
     from felixresp.testing.server import running  # noqa: PLC0415
 
     return urlsplit(url)._replace(path="", query="").geturl() in running
 
 
 def _control(url: str, teardown: ExitStack) -> Control:
-    """Lasts until the teardown, so that a password that the test sets does not lock it
-    out. It needs no redis-py."""
+    """Open a control connection, which needs no redis-py. It lasts until the teardown,
+    so that a password that the test sets does not lock it out."""
     from felixresp.testing.control import control_of  # noqa: PLC0415
 
     return teardown.enter_context(control_of(url))
@@ -366,7 +377,8 @@ def _failing_the_test() -> Iterator[None]:
 
 
 def _teardown(request: pytest.FixtureRequest) -> ExitStack:
-    """The test's undo steps. They run with the first fixture that asks for them."""
+    """The test's undo steps. They run in the teardown of the first fixture that has
+    asked for them."""
     test = request.node
     if test not in _teardowns:
         _teardowns[test] = ExitStack()

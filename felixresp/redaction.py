@@ -16,7 +16,8 @@ SECRET_SETTINGS: Final = (
     "tls-client-key-file-pass",
     "tls-key-file-pass",
 )
-# A missing quote or line break joins these to the value before them.
+# A secret setting, or an ACL's >password, that a missing quote or line break has joined
+# to the value before it.
 _JOINED = re.compile(
     r"(requirepass|(master|primary)auth|key.file.pass)[\s=:]+\S|\s>\S", re.IGNORECASE
 )
@@ -38,12 +39,14 @@ def may_hold_password(text: str) -> bool:
 
 
 def ends_in_newline(password: str) -> bool:
-    """As when ``echo`` or an editor wrote the secret."""
+    """Whether the password ends in a newline, as when ``echo`` or an editor wrote
+    it."""
     return password.endswith(("\n", "\r"))
 
 
 def url_password_ends_in_newline(url: str) -> bool:
-    """It takes the text, because parsing a URL drops unescaped newlines."""
+    """Whether the URL's password ends in a newline. This searches the raw text, because
+    parsing a URL drops unescaped newlines."""
     return _NEWLINE_IN_URL.search(url) is not None
 
 
@@ -65,12 +68,15 @@ def has_misplaced_password(url: str) -> bool:
     parts = _URL.fullmatch(url)
     if parts is None:
         return False
+
     authority, path, query, fragment = parts.groups()
     credentials, _, hosts = authority.rpartition("@")
     options = [option.partition("=") for option in query.split("&")]
     names = [name for name, _, _ in options]
     values = [value for name, _, value in options if not name.endswith("password")]
     user = credentials.partition(":")[0]
+
+    # The parts that an error of PostgreSQL may show.
     quoted = user, hosts, path, *names, *values
     return (
         "@" in "".join((credentials, *names, fragment))

@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 
 from felixresp.slots import SLOT_COUNT, hash_slot
 
-# The number's four bits are reversed, so that neighbours lie on different shards.
+# The slot of each database. The four bits of its number are reversed, so that
+# neighbouring databases lie on different shards.
 DATABASE_SLOTS: Final[tuple[int, ...]] = tuple(
     int(f"{db:04b}"[::-1], 2) * (SLOT_COUNT // 16) for db in range(16)
 )
@@ -25,14 +26,14 @@ class Process(NamedTuple):
     a store of one shard is migrated; its ``port`` is a plain one."""
 
     id: str
-    host: str  # Empty with a directory: it is on this machine.
+    host: str  # Empty if the data is in a directory: the process is on this machine.
     port: int
     supervised: bool = True
 
 
 class Shard(NamedTuple):
-    """The first process is the one to send requests to: the owner, or the standby that
-    is about to replace a silent owner."""
+    """A shard's slots and processes. Requests go to the first process: the primary, or
+    the standby that is about to replace a silent primary."""
 
     id: int
     first_slot: int
@@ -42,10 +43,12 @@ class Shard(NamedTuple):
 
 
 class ShardMap:
-    """Never changed, but replaced. ``shards`` are in the order of their slots; ``host``
-    and ``port`` are this node's address, at which shard K listens at ``port`` + K.
-    ``clones`` are the shards that a split is making, which have no slots yet. For
-    those in ``second``, this node's standby gives way to another's."""
+    """All shards, in the order of their slots. A map is never changed, only replaced.
+
+    ``host`` and ``port`` are this node's address: shard K listens at ``port`` + K.
+    ``clones`` are the shards that a split is making, which have no slots yet. For the
+    shards in ``second``, this node's standby lets another node's take over first.
+    """
 
     def __init__(
         self,
@@ -86,12 +89,14 @@ class ShardMap:
 
 
 def parent_of(shard: int) -> int:
-    """Shard K of N gives its upper half to shard K + N."""
+    """The shard that this one was split from. When N shards are doubled, shard K gives
+    the upper half of its slots to shard K + N."""
     return shard - (1 << (shard.bit_length() - 1))
 
 
 def even_shards(count: int) -> list[Shard]:
-    """By ID, the map of a store that has grown to ``count``, and so of a new one."""
+    """The shards of a store that has grown to ``count`` by splits, in the order of
+    their IDs. A new store gets the same."""
     shards = [Shard(0, 0, SLOT_COUNT - 1)]
     for id_ in range(1, count):
         parent = shards[parent_of(id_)]
@@ -112,15 +117,21 @@ class OwnShard:
         self.id = id_
         self.secret = secret
         self.map = shard_map
-        self.row = shard_map.shard_or_clone(id_) or Shard(id_, 0, -1)  # At the start.
+        # This shard's row in the map when the process started.
+        self.row = shard_map.shard_or_clone(id_) or Shard(id_, 0, -1)
         self.on_map: list[Callable[[], None]] = []  # Called when ``map`` was replaced.
-        self.is_down: Callable[[int], bool] = lambda _: False  # Of another shard.
+        # Tells whether another shard is down.
+        self.is_down: Callable[[int], bool] = lambda _: False
+
         self.first_slot = 0
         self.last_slot = -1
-        self.alone = False  # It has all slots, and only counts what breaks their rules.
-        self.narrowed = True  # With a directory: a split may have left others' keys.
+        # This shard has all slots, so it only counts cross-slot requests, and runs
+        # them.
+        self.alone = False
+        # With a directory: a split may have left keys of other shards in the files.
+        self.narrowed = True
         self.cross_slot_requests = 0
-        self.logged: set[bytes] = set()  # The commands among them that were logged.
+        self.logged: set[bytes] = set()  # Commands already logged as cross-slot.
         self.common_settings: dict[str, str] = {}  # From CONFIG SET for all shards.
 
     def take_slots(self, first_slot: int, last_slot: int) -> None:

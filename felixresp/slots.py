@@ -7,7 +7,8 @@ from binascii import crc_hqx
 from typing import Final
 
 SLOT_COUNT: Final = 16384
-_FIXED_TAG: Final = re.compile(rb"[^*?[\\{]*\{[^*?[\\}]+\}")  # Before any wildcard.
+# Matches a glob pattern that has a whole hash tag before any wildcard.
+_FIXED_TAG: Final = re.compile(rb"[^*?[\\{]*\{[^*?[\\}]+\}")
 
 
 def hash_slot(key: bytes) -> int:
