@@ -228,13 +228,15 @@ async def _choose_store(
             clients = raise_file_limit(2 * settings.maxclients) // 2
             relay = Relay(store, settings, clients, certificates)
             await relay.open(sockets)
-            if shard is None:  # A shard's supervisor does this.
+            if shard is None:  # For a shard, the supervisor runs this watch.
                 ports = ClientPorts(sockets, settings)
                 CutOffWatch(store, relay, settings, certificates, ports).start()
 
             try:
                 await _stand_by(store, port_in(sockets[0].getsockname()), relay)
             except asyncio.CancelledError:
+                # Before the relay closes, let proxied workers save the jobs that they
+                # have just popped, or those jobs could be lost.
                 await relay.before_stop()
                 raise
             finally:

@@ -125,7 +125,8 @@ def restart_process(line: str) -> NoReturn:
         os._exit(0)
 
     log_line(f"{line}: restarting")
-    os.environ.update(RESTART_ENVIRONMENT.copy())  # A thread may add to it.
+    # Use a copy, since another thread may add a variable meanwhile.
+    os.environ.update(RESTART_ENVIRONMENT.copy())
     # Ignore SIGHUP, which would otherwise kill the new process before it has set its
     # handler. Unlike a handler, SIG_IGN survives the exec.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)

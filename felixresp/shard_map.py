@@ -125,8 +125,8 @@ class OwnShard:
 
         self.first_slot = 0
         self.last_slot = -1
-        # This shard has all slots, so it only counts cross-slot requests, and runs
-        # them.
+        # This shard has all slots. It then runs a plain client's requests that would
+        # fail with several shards, and only counts them.
         self.alone = False
         # With a directory: a split may have left keys of other shards in the files.
         self.narrowed = True

@@ -32,8 +32,12 @@ from felixresp.job_format import GROUP, result_key, status_of
 
 
 class Report(NamedTuple):
-    """A child's outcome. It must reach the parent before the child is acked or
-    dead-lettered, or a crash in between would lose it."""
+    """A child's outcome, which must be sent before the child is acked or dead-lettered.
+
+    In the other order, after a crash in between, the parent would notice only at its
+    next check, up to an hour later. If the child has no stored result by then, even a
+    success would count as a failure.
+    """
 
     parent: Parent
     record: str
@@ -108,7 +112,9 @@ def _wake_parent(join: _Join, entry_id: str) -> RoundTrips[None]:
     # If the parent has finished meanwhile, HINCRBY has created its hash again.
     if not is_unfinished:
         yield from ask(("HDEL", key, "wakes"))
-    elif received >= join.size:  # Otherwise the parent has already taken the outcomes.
+    elif received >= join.size:
+        # With fewer outcomes, the parent would have run meanwhile, and have ended the
+        # join or discarded its failures.
         if has_failed:
             yield from _wake(("XDLQ", "REDRIVE", join.stream, GROUP, entry_id))
         else:

@@ -112,8 +112,8 @@ def _canonical(request: Sequence[bytes]) -> bytes:
                 b"*5", lines[len(a)], a, lines[len(b)], b, lines[len(c)], c,
                 lines[len(d)], d, lines[len(e)], e, b"\r\n",
             ))
-
             # fmt: on
+
     parts = [b"*%d" % len(request)]
     for argument in request:
         size = len(argument)

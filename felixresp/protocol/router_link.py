@@ -42,7 +42,7 @@ class Session(NamedTuple):
     db: int = 0
     resp: int = 2
     replies_to_skip: int = 0
-    user: str | None = None  # None until it has one.
+    user: str | None = None  # None until the client has a user.
     gave_password: bool = False
     name: str = ""
     lib_name: str = ""

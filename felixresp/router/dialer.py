@@ -98,7 +98,7 @@ class Dialer:
             with suppress(TimeoutError):
                 async with asyncio.timeout(HOLD_S):
                     opened = await self._try_once(shard, _PROBE)
-                # Also if the probe could not be sent.
+                # An attempt that failed before it sent the PING counts as a probe too.
                 self._router.health.note_probe(shard)
                 if opened is not None:
                     opened.sock.close()

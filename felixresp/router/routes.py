@@ -20,7 +20,7 @@ _ANYWHERE: Final = frozenset(
     b"auth hello reset quit client|setname client|setinfo client|no-evict"
     b" client|no-touch client|reply".split()
 )
-# Any shard answers these alike, and a second run changes nothing.
+# Commands that all shards answer alike, and that are safe to run twice.
 _REPEATABLE: Final = (_ANYWHERE - {b"reset", b"quit", b"client|reply"}) | frozenset(
     b"ping echo select multi time role lolwut command client|id client|getname"
     b" client|info config|get acl|whoami acl|cat acl|genpass module|list".split()
@@ -61,7 +61,7 @@ class Route:
         self.movable = self.repeatable or name in SUBSCRIPTIONS or name == b"publish"
         self.by_channel = keys is not None and keys.are_channels
         self.reported = name in _REPORTED
-        self.planned = name in FOR_ALL_SHARDS  # It may involve all shards.
+        self.planned = name in FOR_ALL_SHARDS  # The command may involve all shards.
         self.pops = Flags.BLOCKING in command.flags and name not in _NO_POPS
         self.is_held_at_stop = name in POPS
         self.has_block = name in _WAIT_WITH_BLOCK

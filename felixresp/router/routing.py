@@ -50,7 +50,8 @@ class Routing:
         self._auth_rechecked = False  # A fresh report was asked for, before a NOAUTH.
         self._scripts = SentScripts()
         self._unsubscribing: list[int] = []  # Shards that SUNSUBSCRIBE is yet to reach.
-        self._publish_shard = -1  # Gets PUBLISH since the database's shard was down.
+        # The shard that took over PUBLISH when the database's was down; -1 for none.
+        self._publish_shard = -1
         # The link of the last subscription, until a request may change the session.
         self.subscribing: Link | None = None
 
@@ -128,8 +129,9 @@ class Routing:
     def _slot_of(self, route: Route, request: list[bytes]) -> int:
         if self._client.router.single_shard:
             return 0
-        # Shard channels belong to no database, so they go by their own slot. Within
-        # MULTI they go to the transaction's shard, which passes the messages on.
+        # A database other than 0 has one slot. Shard channels belong to no database and
+        # keep their own slots, except within MULTI: then the database's shard gets the
+        # messages, and passes them on.
         if self._db and (self._in_multi or not route.by_channel):
             return DATABASE_SLOTS[self._db]
         return route.slot(request)
@@ -143,7 +145,7 @@ class Routing:
         self, shard: int, route: Route | None, request: list[bytes], reported: bool
     ) -> bool:
         """Queue the request on the shard's link. With ``reported``, ask for a report
-        after it. This runs for nearly every request, so it stays in one piece."""
+        after it. This runs for nearly every request."""
         client = self._client
         may_be_held = route is not None and route.is_held_at_stop and not self._in_multi
         if may_be_held and not client.router.admit_pop():
@@ -463,8 +465,9 @@ class Routing:
         """Send MULTI to the shard of its first key. Until that is known, the
         database's shard answers, and the transaction may still move."""
         slot = self._slot if self.transaction is not None else self._first_slot()
-        # Ask for a report, since the shard may refuse MULTI. Skip that wait if the
-        # client has already sent further requests, with a key.
+        # Ask for a report, since the shard may refuse MULTI. Skip that wait if the slot
+        # is known and more requests follow: a client that pipelines sends the rest of
+        # the transaction whatever the reply to MULTI is.
         reported = slot == NO_SLOT or len(self._client.requests) == 1
         self._began_keyless = slot == NO_SLOT
 

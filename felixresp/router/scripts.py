@@ -24,7 +24,8 @@ class SentScripts:
 
     def adapt(self, request: list[bytes], shard: int, *, queued: bool) -> list[bytes]:
         """Return the request for this shard: EVALSHA becomes EVAL if the shard may lack
-        the script. A request ``queued`` in MULTI may never run, so it loads nothing."""
+        the script. A request ``queued`` in MULTI may never run, so the shard is not
+        assumed to have the script afterwards."""
         name = request[0].lower()
         if b"sha" in name:
             known = self._by_sha1.get(request[1].lower())

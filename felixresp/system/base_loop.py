@@ -38,7 +38,9 @@ class _SocketTransport(selector_events._SelectorSocketTransport):  # type: ignor
     """
 
     def _call_connection_lost(self, exc: BaseException | None) -> None:
-        drop_tracebacks(exc)  # Now, or a future would keep the traceback itself.
+        # Drop the traceback first: a future that gets the error keeps its own reference
+        # to the traceback.
+        drop_tracebacks(exc)
         try:
             super()._call_connection_lost(exc)
         finally:

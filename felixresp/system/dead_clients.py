@@ -26,7 +26,7 @@ _LOG = logging.getLogger(__name__)
 _TICK_S = 1.0
 _ANSWER_MS: Final = 1000  # A live peer acknowledges a packet within this time.
 _PROBES: Final = 3  # So many unanswered probes mean a dead peer, as for keepalive.
-_RETRANSMIT_MS: Final = 900_000  # As long as Linux retransmits on an open socket.
+_RETRANSMIT_MS: Final = 900_000  # About Linux's limit for an open socket.
 # Four fields of Linux's tcp_info: probes, last_data_sent, last_data_recv and
 # last_ack_recv.
 _TCP_INFO: Final = struct.Struct("3xB40xI4xII")

@@ -74,7 +74,7 @@ def punch_holes(file: int, ranges: Iterable[tuple[int, int]]) -> None:
     """Free the disk space of each (offset, length), which then reads as zeros."""
     library = libc()
     call = getattr(library, "fallocate64", None) or getattr(library, "fallocate", None)
-    if call is None:  # Only Linux has it.
+    if call is None:  # Only Linux has fallocate().
         raise OSError(errno.ENOTSUP, os.strerror(errno.ENOTSUP))
     for offset, length in ranges:
         if call(file, _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)):

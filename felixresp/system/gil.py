@@ -1,8 +1,8 @@
 """Let other threads run during a long loop of compiled code, which never gives up the
 GIL.
 
-A thread sends the heartbeats, and two seconds without one cause a failover. This module
-must not be compiled: only the interpreter hands the GIL over.
+A thread sends the heartbeats, and by default two seconds without one cause a failover.
+This module must not be compiled: only the interpreter hands the GIL over.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 _T = TypeVar("_T")
-SLICE: Final = 1024  # Short steps that may run without a break.
+SLICE: Final = 1024  # How many short steps may run before other threads get a turn.
 
 
 def let_threads_run() -> None:

@@ -300,8 +300,8 @@ def _backlog(row: _Fields) -> int:
 
 
 def _stream_order(sort: bytes) -> _Order:
-    """The sort key by which shards order their rows, computed from a row's fields. Any
-    other ``sort`` is the name of a numeric field."""
+    """The sort key by which shards order their rows, computed from a row's fields. A
+    ``sort`` that has no rule here is the name of a numeric field."""
     orders: dict[bytes, _Order] = {
         b"key": lambda _: (),
         b"state": lambda row: (_rank(row), -_backlog(row)),

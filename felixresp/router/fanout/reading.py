@@ -136,7 +136,8 @@ class _Reader:
         elif parts.are_empty and len(parts.answered) == len(self._order):
             return list(parts.answered.values())
 
-        # MAXCOUNT and MAXSIZE limit the whole reply, so only one shard's entries fit.
+        # MAXCOUNT and MAXSIZE limit the whole reply. The entries of two shards could
+        # exceed them, so keep those of one.
         nonempty = [call for call in parts.answered.values() if self._has_entries(call)]
         extra = nonempty[1:] if read.has_limit else []
         for call in (*parts.open.values(), *extra):
