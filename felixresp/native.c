@@ -909,7 +909,7 @@ wait_events(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 }
 #endif
 
-/* os.read: descriptor, size */
+/* os.read: descriptor, size. Reads at most 64 KiB, whatever the size. */
 static PyObject *
 receive(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
