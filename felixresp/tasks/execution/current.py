@@ -28,6 +28,7 @@ async def cancellable(work: Awaitable[object]) -> object:
     follow_asyncio_tasks()
     if run.on_inner_loop:
         run.on_inner_loop(run)
+
     try:
         return await work
     except asyncio.CancelledError as error:
@@ -43,6 +44,7 @@ def untimed() -> Iterator[None]:
     if run is None:
         yield
         return
+
     before = run.untimed_until
     run.untimed_until = math.inf
     try:
@@ -75,7 +77,7 @@ def uncounted_delay_s(error: BaseException) -> float | None:
 
 
 def ending_at_waits() -> AbstractContextManager[None]:
-    """Return a context manager that raises what has ended the run, such as a wait, even
-    if the user's task has caught it."""
+    """Return a context manager that re-raises whatever has ended the run, such as a
+    wait, even if the user's task has caught it."""
     run = plain_run.get(None)
     return run.steps if run else nullcontext()

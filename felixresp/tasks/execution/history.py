@@ -15,12 +15,13 @@ from felixresp.tasks.queues import side_key_rule
 if TYPE_CHECKING:
     from felixresp.tasks.execution.run import Run
 
-_SENT_MAX = RECORD_VALUE_BYTES + 1  # By the one more, the server knows a cut value.
+# One more than the server stores, so that it can tell that a value was truncated.
+_SENT_MAX = RECORD_VALUE_BYTES + 1
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 class Record(NamedTuple):
-    length_max: int  # Of the history.
+    length_max: int  # The most records that the history keeps.
     result: str
     steps: str
 
@@ -33,10 +34,13 @@ def record_of(run: Run, value: object, result: str) -> Record | None:
     length_max = run.app.history_lengths.get(run.delivery.queue)
     if not length_max:
         return None
+
     if not result:
-        # Not the task's codec, which would run an iterator that was ignored before.
+        # Avoid the task's codec: if the task has returned an iterator, the codec would
+        # run it just for the history.
         with suppress(Exception):
             result = _plain_json(value)
+
     steps = ""
     if names := run.steps.names():
         steps = _plain_json(names[:_SENT_MAX])
@@ -44,7 +48,7 @@ def record_of(run: Run, value: object, result: str) -> Record | None:
 
 
 def _plain_json(value: object) -> str:
-    # A lone surrogate could not be sent.
+    # Escape lone surrogates, which cannot be sent as UTF-8.
     return _ENCODER.encode(value).encode("utf-8", "backslashreplace").decode()
 
 

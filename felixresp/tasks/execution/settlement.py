@@ -28,12 +28,15 @@ class Settlement:
     reason: bytes | None = None
     retry_count: int | None = None  # Replaces the server's count of attempts.
     suspends: bool = False  # With SILENT and a delay.
-    step_keys: Sequence[str] = ()  # Deleted together with the ack.
-    new_fields: Sequence[str] = ()  # Of the entry that RESCHEDULE adds.
+    step_keys: Sequence[str] = ()  # These keys are deleted together with the ack.
+    new_fields: Sequence[str] = ()  # The fields of the entry that RESCHEDULE adds.
     # These may have keys of another cluster slot, so they cannot be in a transaction.
     extra_commands: Sequence[Command] = ()
-    to_parent: Report | None = None  # It goes out before the commands.
-    record: Record | None = None  # For the queue's history. It goes with the ack.
+    # A child's outcome. It is sent before the ack or nack, since a crash after those
+    # would lose it.
+    to_parent: Report | None = None
+    # The record for the queue's history, sent with the ack.
+    record: Record | None = None
 
     def commands(self, delivery: Delivery) -> list[Command]:
         """Return all commands for this job alone, in order."""
@@ -54,6 +57,7 @@ class Settlement:
             return ack_command(stream, [delivery.entry_id])
         if self.mode == "RESCHEDULE":
             return "XACKADD", stream, GROUP, receipt, stream, *self.new_fields
+
         options: list[str | bytes | int] = []
         if self.delay_s is not None:
             options += ["DELAY", math.ceil(self.delay_s * 1000)]
@@ -66,10 +70,10 @@ class Settlement:
         return nack_command(stream, GROUP, self.mode, receipt, *options)
 
     def as_cancelled(self) -> Settlement:
-        """Return a copy whose nack only frees the key of a cancelled job.
+        """Return a copy whose nack only frees the ordering key of a cancelled job.
 
-        That is neither a success nor a failure, and with RETRYCOUNT the run still
-        counts for the rates. The result stays, since it cannot replace CANCELLED.
+        That nack is neither a success nor a failure, and with RETRYCOUNT the run still
+        counts for rate limits. The result can stay, since it never replaces CANCELLED.
         """
         return replace(
             self,

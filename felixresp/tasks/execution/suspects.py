@@ -23,7 +23,8 @@ from felixresp.tasks.execution.delivery import Delivery
 from felixresp.tasks.execution.settlement import Settlement
 from felixresp.worker import CLAIM_MS
 
-# A loss is early if the worker dies within two minutes. Its claims outlive it.
+# A loss is early if the worker dies within two minutes of the delivery. The server
+# measures until the claim expires, which can take CLAIM_MS longer.
 EARLY_MS = 120_000 + CLAIM_MS
 ATTEMPTS_MIN = 3  # A lower ``max_attempts`` never gets a further run.
 _LOSSES = 4
@@ -37,6 +38,7 @@ BLAMED = (
     " container's memory limit? With --oom-guard the worker survives that"
 )
 _MARKS = WORKER_DIED, f"{WorkerLost.__name__}: {WORKER_DIED}"
+# The field in the job's hash that says that the suspect has started.
 _BEGUN = "suspect"
 _WAIT_S = 1.0, 3.0
 
@@ -49,8 +51,11 @@ def is_suspect(job: Delivery) -> bool:
 
 
 def becomes_suspect(job: Delivery, *, is_spent: bool) -> bool:
+    """Tell whether the job's latest attempts were early losses, and enough of them."""
     needed = _LOSSES
-    if is_spent:  # A wait may have cleared it, but not given back its attempts.
+    # A workflow's wait clears the mark of a suspect, but does not restore its attempts.
+    # So a job that is out of attempts needs fewer losses.
+    if is_spent:
         needed = 1 if job.last_reason.startswith(_MARKS) else _LOSSES_IF_SPENT
     latest_ms = job.lost_ms[-needed:]
     return len(latest_ms) == needed and all(map(_is_early, latest_ms))
@@ -61,13 +66,18 @@ def given_back(retry_count: int | None = None) -> Settlement:
     return Settlement(
         "SILENT",
         delay_s=random.uniform(*_WAIT_S),
-        reason=WAITS.encode(),  # With "WorkerLost", each would get a process.
+        # The reason omits "WorkerLost", which would give each suspect an isolated
+        # process.
+        reason=WAITS.encode(),
         retry_count=retry_count,
     )
 
 
 def amend(job: Delivery, settlement: Settlement) -> None:
-    """Complete a suspect's settlement. One that is merely given back keeps its mark."""
+    """Make a suspect's settlement also delete the record of its start.
+
+    A suspect that is given back without a reason gets its mark again.
+    """
     forget_start = "HDEL", _key(job), _BEGUN
     settlement.extra_commands = *settlement.extra_commands, forget_start
     if settlement.mode == "SILENT" and settlement.reason is None:

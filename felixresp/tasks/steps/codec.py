@@ -13,7 +13,7 @@ from felixresp.tasks.job.job import Job, dump_handle, load_handle
 if TYPE_CHECKING:
     from felixresp.tasks.app import App
 
-_JOB = "Job"  # Its name among the stored types.
+_JOB = "Job"  # The name of Job among the stored types.
 _ENQUEUES = frozenset({"enqueue", "aenqueue", "enqueue_many", "aenqueue_many"})
 _DJANGO_MODULES = "django.tasks.", "django_tasks."
 _RETURN_ID = "return its id, as lambda: task.enqueue(...).id does"
@@ -45,7 +45,7 @@ class StepCodec(ResultCodec):
         super().check_result()
 
     def _hint(self, name: str) -> Any:
-        """Leave an annotation with jobs open: pydantic cannot restore them."""
+        """Return the annotation, or Any if it has jobs: pydantic cannot load them."""
         hint = super()._hint(name)
         if _is_task_result(get_origin(hint) or hint):
             raise self._refusal(RESULT, _OF_DJANGO)
@@ -56,7 +56,8 @@ class StepCodec(ResultCodec):
         return hint
 
     def _hint_problem(self, hint: Any, error: Exception) -> str:
-        if f"{Job.__module__}.{_JOB}" in str(error):  # Also in a dataclass's field.
+        # Searching the error's text also finds a Job in a dataclass's field.
+        if f"{Job.__module__}.{_JOB}" in str(error):
             return _AMONG_CLASSES
         return super()._hint_problem(hint, error)
 
@@ -72,6 +73,7 @@ class StepCodec(ResultCodec):
     def _load_other(self, data: Any, types: list[Any]) -> Any:
         if types[0] != _JOB:
             return super()._load_other(data, types)
+
         _, details = types
         task = self._app.find_task(details["task"])
         if task is None:
@@ -80,6 +82,7 @@ class StepCodec(ResultCodec):
                 " a task of that name until its workflows have ended"
             )
             raise self._refusal(RESULT, problem)
+
         if task.queue_name != details["queue"]:
             task = replace(task, queue_name=details["queue"])
         return load_handle(task, data, details)

@@ -35,6 +35,7 @@ def call_directly(function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
         return function(*args, **kwargs)
     if pool_calls_share_job():
         return function(*args, **kwargs)
+
     own = TaskContext(shutdown=submitter.shutdown, _steps=PoolSteps())
     with _entered(own):
         value = function(*args, **kwargs)

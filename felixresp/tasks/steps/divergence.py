@@ -18,7 +18,10 @@ _warned: set[str] = set()  # Names of tasks.
 
 
 def check_path(memory: Memory, task: str, step: str, reached: Container[str]) -> None:
-    """Call this for the first unfinished step on a run's path."""
+    """Warn if an earlier run has finished a step that this run has not reached.
+
+    Call this for the first unfinished step on a run's path.
+    """
     if task not in _warned and (missed := _first_missed(memory, reached)):
         _warned.add(task)
         warn(
@@ -38,6 +41,7 @@ def begin_new_path(memory: Memory) -> list[Command]:
 
 
 def _first_missed(memory: Memory, reached: Container[str]) -> str:
+    """Return the earliest ended step of the current path that is not in ``reached``."""
     began_at = {}
     for step in memory.ended_steps():
         began = None if step in reached else memory.began(step)

@@ -15,7 +15,7 @@ from felixresp.tasks.steps.concurrency import (
 
 
 class StepNames:
-    """Not thread-safe."""
+    """Checks that the names of a run's steps are unique. Not thread-safe."""
 
     def __init__(self) -> None:
         self.used: dict[str, None] = {}  # In the order of their calls.
@@ -35,7 +35,8 @@ class StepNames:
 
     def note_raised(self, name: str) -> None:
         caller = current_caller()
-        self.close(self._raised.get(caller, ""))  # A step within this one.
+        # A step nested in this one may have raised just before.
+        self.close(self._raised.get(caller, ""))
         self._raised[caller] = name
         self._callers[name] = caller
 
@@ -51,6 +52,7 @@ class StepNames:
         # ``to_thread`` and ``asyncio.wait_for`` start another caller for each try.
         if not (caller and (caller is current_caller() or is_joined(caller))):
             return set()
+
         released = set()
         unseen = [name]
         while unseen:

@@ -31,13 +31,17 @@ def until_ended(
     attempt = AttemptCount(state).counted
     if outcome and is_failure and task.gives_up(Failure(outcome), attempt):
         return  # No run follows, and a deploy during the wait would lose the failure.
+
     began = time.monotonic()
     deadline = began + min(task.timeout or _WAIT_S, _WAIT_S)
     with state.asking():  # The task's timeout must not replace its outcome.
         while steps and time.monotonic() < deadline:
             yield _PAUSE_S
+
     if step := min(steps.copy(), default=""):
         warn("job %s leaves step %s running, and may run it twice", state.job_id, step)
+
+    # The time spent here counts towards the job's sleep or wait.
     wait = state.end
     if isinstance(wait, Suspended) and wait.delay_s:
         wait.delay_s = max(wait.delay_s - (time.monotonic() - began), _PAUSE_S)

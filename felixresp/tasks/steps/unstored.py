@@ -44,5 +44,6 @@ class UnstoredResults:
     def flush(self) -> None:
         """Do each write, or wait for the thread that is doing it."""
         for write in list(self._writes.values()):
-            with suppress(Exception, Suspended):  # RunState.using has noted it.
+            # RunState.using has already recorded the error as the end of the run.
+            with suppress(Exception, Suspended):
                 write()

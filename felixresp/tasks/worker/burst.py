@@ -12,14 +12,14 @@ from felixresp.worker import CLAIM_MS, RENEW_S
 from felixresp.worker.consumer import is_consumer_name
 
 EMPTY_S = 5.0
-_SOON_MS = 2 * CLAIM_MS  # A burst waits for no claim that lasts longer.
+_SOON_MS = 2 * CLAIM_MS  # A burst does not wait for claims that last longer than this.
 # A live worker renews a claim before only this much of it is left.
 _UNRENEWED_MS = CLAIM_MS - (RENEW_S + 2) * 1000
 
 
 class Burst:
-    """Ends after two rounds, EMPTY_S apart, in which each stream and the outbox was
-    found empty, if nothing has happened in between."""
+    """Decides when a burst ends: once every stream and the outbox have been found empty
+    twice, EMPTY_S apart, with no activity in between."""
 
     def __init__(self) -> None:
         self._empty_at: dict[str, float] = {}  # By stream: its last empty poll.
@@ -41,16 +41,21 @@ class Burst:
         self._empty_since = None
 
     def note_delay(self, asked_s: float, given_s: float) -> None:
-        """Stay for a job that would be due in time if it waited only as it asked."""
+        """Keep the burst going for a job that asked for a short delay, but got a longer
+        one to prevent starvation."""
         if asked_s < EMPTY_S:
             self.note_activity(given_s)
 
     def has_ended(self, streams: Iterable[str], outbox_at: float | None) -> bool:
-        """Call this periodically, with when the outbox was last empty, if any."""
+        """Tell whether the burst is over. Call this periodically.
+
+        ``outbox_at`` is when the outbox was last empty, or None if there is no outbox.
+        """
         times = [self._empty_at.get(stream, -math.inf) for stream in streams]
         if outbox_at is not None:
             times.append(outbox_at)
         empty_at = min(times, default=-math.inf)
+
         if self._empty_since is None:
             if empty_at > self._active_at:
                 self._empty_since = max(times)

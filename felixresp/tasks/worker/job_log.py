@@ -29,6 +29,7 @@ def log_end(run: Run, ending: Ending, took_s: float | None) -> None:
         why = f": {_printable(str(ending.wait))}" if ending.wait else ""
         _info("%s %s%s%s", label(run.delivery), ending.outcome, took, why)
         return
+
     delay_s = ending.settlement.delay_s or 0
     level, what = {
         "retry": (logging.WARNING, f"failed{took}, retry in {delay_s:.0f} s"),

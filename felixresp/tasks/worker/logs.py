@@ -29,7 +29,7 @@ class _TextFormatter(logging.Formatter):
 
 
 class _JsonFormatter(logging.Formatter):
-    """Writes the keys of the server's log. A traceback is part of the message."""
+    """Writes the JSON keys of the server's log. A traceback goes into the message."""
 
     def format(self, record: logging.LogRecord) -> str:
         message = super().format(record).encode(errors="backslashreplace").decode()
@@ -51,6 +51,7 @@ def set_up_logging(options: Options) -> None:
     else:
         text = "%(asctime)s %(levelname)s [%(process)d] %(message)s"
         handler.setFormatter(_TextFormatter(text))
+
     logging.basicConfig(handlers=[handler], level=level)
     own.setLevel(level)
     logging.getLogger("watchfiles").setLevel(logging.WARNING)

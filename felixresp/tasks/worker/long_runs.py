@@ -21,13 +21,14 @@ _RUN_MIN_S = 1.0  # A shorter run is not worth a request for the limit.
 
 
 class LongRuns:
-    """Logs a job again each time that its run has doubled."""
+    """Logs an overdue job, and again each time that its running time has doubled."""
 
     def __init__(self, pool: Pool, client: Client) -> None:
         self._pool = pool
         self._client = client
         self._limits_s: dict[str, float] = {}  # By stream, as the server last said.
-        self._next_s: dict[Assignment, float] = {}  # When each is logged again.
+        # The running time at which each job is logged again.
+        self._next_s: dict[Assignment, float] = {}
 
     async def run(self) -> None:
         """Check the jobs until cancelled."""

@@ -12,7 +12,8 @@ import time
 from felixresp.tasks.execution import Delivery, Settlement
 from felixresp.tasks.worker.options import log
 
-_OTHERS_WEIGHT = 7  # So the other jobs get an eighth of the running time.
+# With this weight, the other jobs get an eighth of the running time.
+_OTHERS_WEIGHT = 7
 _FIRST_STEP_S = 0.05
 _DELAY_MAX_S = 300.0
 _LOG_FROM_S = 1.0
@@ -28,8 +29,9 @@ class MinimumDelays:
 
     def __init__(self, slots: int) -> None:
         self._slots = slots
-        self.by_stream: dict[str, float] = {}  # Only those above 0.
-        self._newest: dict[str, list[int]] = {}  # The highest ID that was told to wait.
+        self.by_stream: dict[str, float] = {}  # Only delays above 0 are kept.
+        # For each stream, the highest entry ID that was told to wait.
+        self._newest: dict[str, list[int]] = {}
         self._logged_at = -math.inf
 
     def note_run(self, job: Delivery, settlement: Settlement, held_s: float) -> None:
@@ -37,10 +39,12 @@ class MinimumDelays:
         is_repeat = settlement.suspends and self._has_waited(job)
         change_s = held_s if is_repeat else -_OTHERS_WEIGHT * held_s
         before_s = self.by_stream.pop(job.stream, 0)
-        # It at most doubles, or one long job that is alone would leave its slot idle.
+        # The delay at most doubles with each run. Otherwise a single long job would get
+        # a long delay, and leave its slot idle.
         least_s = before_s + min(change_s / self._slots, max(before_s, _FIRST_STEP_S))
         if least_s <= 0:
             return
+
         least_s = self.by_stream[job.stream] = min(least_s, _DELAY_MAX_S)
         if settlement.suspends and least_s > (settlement.delay_s or 0):
             settlement.delay_s = least_s
@@ -50,8 +54,8 @@ class MinimumDelays:
         self.by_stream.pop(stream, None)
 
     def _has_waited(self, job: Delivery) -> bool:
-        """Tell a redelivery from a new job, which is newer than all that have waited.
-        The count of attempts does not tell, since a wait uses none."""
+        """Tell whether the job is a redelivery: a new job has a higher ID than all that
+        have waited. The count of attempts does not show it, since a wait uses none."""
         entry_id = [int(part) for part in job.entry_id.split("-")]
         if entry_id <= self._newest.get(job.stream, []):
             return True

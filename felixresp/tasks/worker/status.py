@@ -13,7 +13,7 @@ _CLIENTS_MAX = 64
 
 
 class StatusServer:
-    """It runs in the supervisor's event loop, so each answer shows that this works."""
+    """Answers in the supervisor's event loop, so an answer shows that it runs."""
 
     def __init__(
         self, health_error: Callable[[], str], metrics: Callable[[], bytes]
@@ -23,7 +23,10 @@ class StatusServer:
         self._clients: list[asyncio.StreamWriter] = []
 
     async def listen(self, host: str, port: int) -> asyncio.Server:
-        """``*`` is all addresses of IPv4 and, if the system has it, of IPv6."""
+        """Start listening.
+
+        ``*`` means all IPv4 addresses, and IPv6 ones if available.
+        """
         return await asyncio.start_server(
             self._serve, None if host == "*" else host, port, limit=_REQUEST_BYTES
         )
@@ -32,9 +35,10 @@ class StatusServer:
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         self._clients.append(writer)
-        # The oldest goes, so that silent clients cannot keep a probe out.
+        # Drop the oldest connections, so that silent clients cannot keep a probe out.
         for oldest in self._clients[:-_CLIENTS_MAX]:
             oldest.transport.abort()
+
         try:
             with suppress(OSError, EOFError, ValueError, asyncio.LimitOverrunError):
                 async with asyncio.timeout(_REQUEST_S):
@@ -42,7 +46,8 @@ class StatusServer:
                     writer.write(self._response(method, target.partition(b"?")[0]))
                     writer.close()
                     await writer.wait_closed()
-        except asyncio.CancelledError:  # Python 3.11 would log it at the worker's end.
+        # Python 3.11 would log the cancellation when the worker stops.
+        except asyncio.CancelledError:
             pass
         finally:
             self._clients.remove(writer)
@@ -56,6 +61,7 @@ class StatusServer:
             status, body = HTTPStatus.SERVICE_UNAVAILABLE, f"{health_error}\n".encode()
         elif path not in (b"/health", b"/live"):
             status, body = HTTPStatus.NOT_FOUND, b"try /health, /live or /metrics\n"
+
         head = (
             f"HTTP/1.1 {status.value} {status.phrase}\r\nConnection: close\r\n"
             f"Content-Type: {kind}; charset=utf-8\r\n"

@@ -10,7 +10,8 @@ _HELD_S = suspects.EARLY_MS / 1000
 
 
 class SuspectSlot:
-    """Holds the suspect that may run, until it ends or its loss would be a late one.
+    """Holds the one suspect that may run, until it ends or has run too long for a death
+    of the worker to count against it.
 
     So no two jobs are blamed for one death, and a long job does not hold up the rest.
     """
@@ -23,7 +24,8 @@ class SuspectSlot:
         """Return whether a process may have the job now. A suspect takes the slot."""
         if not suspects.is_suspect(job):
             return True
-        if job.lost_ms:  # It does not run: the process only settles its lost attempt.
+        # This suspect does not run: the process only settles its lost attempt.
+        if job.lost_ms:
             return True
         now = time.monotonic()
         if self._job is not None and now < self._until:

@@ -10,7 +10,7 @@ from felixresp.tasks.errors import StepError
 from felixresp.tasks.steps.memory import Memory
 from felixresp.worker.failures import Failure, reason_of
 
-# Stored, so it must not change.
+# This text is stored in the reasons of dead letters, so it must not change.
 _MARK = "Job {:.200} has handled the failure of a step."
 _ADVICE = (
     "A step whose failure is stored is not called again. To retry failed steps, give"
@@ -28,11 +28,12 @@ def mark_dead_letter(
     if memory:
         failed = _failed_steps(memory)
         needs_mark = bool(failed)
-        # The option does not apply to ChildFailed.
+        # The advised option, failed_steps="retry", does not apply to ChildFailed.
         needs_advice = bool(failed - joins(memory.fields.copy()))
     else:
         needs_mark = last_reason.endswith(mark)
         needs_advice = _ADVICE in last_reason
+
     if needs_mark:
         trace = failure.reason.decode().removeprefix(failure.summary)
         lines = [trace, _ADVICE, mark] if needs_advice else [trace, mark]

@@ -19,8 +19,11 @@ from felixresp.tasks.steps.failures.writing import COLLECTIONS, SCALARS, message
 
 
 class UnknownAttribute(StepError, AttributeError):
-    """The exception may never have had this attribute. So ``getattr`` with a default
-    must work: Sentry asks every exception for a ``message``."""
+    """Raised for an attribute that is not stored, and may never have existed.
+
+    It is an AttributeError so that ``getattr`` with a default works: Sentry asks every
+    exception for a ``message``.
+    """
 
 
 def exception_of(step: str, record: Mapping[str, Any]) -> Exception:
@@ -39,6 +42,7 @@ def _read(written: Any, step: str) -> Any:
     if not isinstance(written, list):
         return written
     name, data = written
+
     if name == "enum":
         class_names, value = data
         enum = loaded_classes(class_names, Enum)[-1]
@@ -60,11 +64,13 @@ def _read_exception(data: Mapping[str, Any], step: str) -> Exception:
     if "invalid" in data:
         title, errors = data["invalid"]
         return _validation_error(title, errors, data["message"] or "")
+
     values, lost = _read_attributes(data, step)
     group = []
     if "group" in data:
         title, members = data["group"]
         group = [title, [_read_exception(one, step) for one in members]]
+
     kinds = loaded_classes(data["class"], Exception)
     error = None
     if len(kinds) == 1 and not lost:
@@ -72,6 +78,7 @@ def _read_exception(data: Mapping[str, Any], step: str) -> Exception:
             error = _instance(kinds[0], group, values)
     if error is None or message_of(error) != data["message"]:
         error = _instance(_stand_in(data, step, values, lost), group, values)
+
     if "cause" in data:
         with suppress(TypeError):
             object.__setattr__(error, "__cause__", _read_exception(data["cause"], step))
@@ -110,6 +117,7 @@ def _read_snapshot(
         if data["collection"] == "dict":
             return dict(zip(_read(data["keys"], step), members, strict=True))
         return COLLECTIONS[data["collection"]](members)
+
     values, lost = _read_attributes(data, step)
     for name, snapshot in lost.items():
         if snapshot:
@@ -122,6 +130,7 @@ def _instance(kind: Any, group: list[Any], values: Mapping[str, object]) -> Exce
     while hasattr(native.__new__, "__code__"):
         native = native.__base__
     error: Exception = native.__new__(kind, *group)
+
     for name, value in values.items():
         slot: Any = getattr(kind, name, None)
         if name != "args" and not isinstance(slot, MemberDescriptorType):
@@ -135,8 +144,10 @@ def _instance(kind: Any, group: list[Any], values: Mapping[str, object]) -> Exce
 def _stand_in(
     data: Mapping[str, Any], step: str, kept: Iterable[str], lost: Mapping[str, Any]
 ) -> type:
-    """Return a subclass of the same name, with the stored message. If the class is not
-    loaded, then its bases serve."""
+    """Return a subclass of the exception's class, with its name and the stored message.
+
+    If that class is not loaded, the stand-in derives from its loaded bases.
+    """
     names = data["class"]
     bases: list[Any] = []
     for start in range(len(names)):
@@ -148,7 +159,8 @@ def _stand_in(
 
     def refuse(attribute: str, kind: type[StepError] = StepError) -> NoReturn:
         job = find_job()
-        if job and not job._steps.main:  # A hook, such as Sentry's, inspects it.
+        # The task has ended, so a hook, such as Sentry's, is inspecting the exception.
+        if job and not job._steps.main:
             raise AttributeError(attribute)
         msg = (
             f"the attribute {attribute!r} of the {name} from the step {step!r} could"
@@ -157,7 +169,7 @@ def _stand_in(
         )
         raise kind(msg)
 
-    @cache  # The task may change a list.
+    @cache  # Return the same object each time, since the task may change a list.
     def snapshot(attribute: str) -> object:
         try:
             return _read_snapshot(lost[attribute], step, attribute, refuse)
@@ -173,10 +185,11 @@ def _stand_in(
             raise AttributeError(attribute)
         try:
             return bases[0].__getattr__(error, attribute)
-        except KeyError:  # It has looked for a lost attribute in ``__dict__``.
+        # The base class has looked for a lost attribute in ``__dict__``.
+        except KeyError:
             refuse(attribute, UnknownAttribute)
 
-    # These hide the slots, which may be read-only.
+    # These class attributes shadow the bases' slots, which may be read-only.
     body: dict[str, Any] = {one: None for one in kept if one != "args"}
     for one in lost:
         body[one] = property(lambda error, one=one: unknown(error, one))  # type: ignore[misc]
@@ -201,12 +214,14 @@ def _validation_error(
         line = error | {"loc": tuple(error["loc"]), "input": error.get("input")}
         try:
             ValidationError.from_exception_data(title, [cast(Any, line)])
-        except (KeyError, TypeError):  # Its type is not one of pydantic's own.
+        except (KeyError, TypeError):  # The error's type is not one of pydantic's own.
             line["type"] = PydanticCustomError(
                 error["type"], error["msg"], error.get("ctx")
             )
         lines.append(line)
-    # Only the text tells of ``hide_input_in_errors``. It may quote another error's.
+
+    # Only the message shows whether ``hide_input_in_errors`` was set. It may quote
+    # another error's input, so also look for an error that is printed without one.
     hides_input = "input_value=" not in message or any(
         f"[type={error['type']}]" in message for error in errors
     )

@@ -22,10 +22,11 @@ from pydantic import BaseModel
 
 from felixresp.tasks.steps.failures.classes import loaded_classes, names_of
 
-ROOM = 32 * 1024  # For the fields of one snapshot, as JSON.
+ROOM = 32 * 1024  # The most characters of JSON for the fields of one snapshot.
 _TEXT_MAX = 1000
 _SECRET_HEADER = re.compile(r".*(cookie|authorization|api-?key)", re.IGNORECASE)
-# The task may name such an attribute for another object, as in ``settings.api_key``.
+# Attributes with these names are not stored, even if the task's code mentions them: it
+# may mean another object's, as in ``settings.api_key``.
 _SECRET_NAME = re.compile(
     r"(api|access|private)_?key|secret|token|passw|credential|auth\b|cookie|header",
     re.IGNORECASE,
@@ -50,7 +51,8 @@ def names_in(code: CodeType) -> set[str]:
 
 def describe(value: object) -> dict[str, Any]:
     """Return what every snapshot keeps. Raises TypeError if the value can have none."""
-    # ``is`` and ``match`` would silently tell these from their snapshots.
+    # These get no snapshot: ``is`` or ``match`` would silently give another answer for
+    # the snapshot than for the original.
     is_collection = isinstance(value, Collection) and not _is_request(value)
     if callable(value) or type(value) is object or is_collection:
         raise TypeError(type(value))
@@ -121,7 +123,8 @@ def _is_stored(value: object, name: str) -> bool:
 def _response_fields(response: Any) -> Iterator[tuple[str, object]]:
     yield from _read(response, _RESPONSE_FIELDS)
     yield "headers", _public_headers(response.headers)
-    body = vars(response).get("_content")  # ``content`` would download it.
+    # Reading ``content`` could download the body.
+    body = vars(response).get("_content")
     if isinstance(body, bytes) and len(body) <= ROOM:
         try:
             yield "json", json.dumps(response.json(), ensure_ascii=False)
@@ -184,9 +187,10 @@ class _Headers(Mapping[str, str]):
 
 
 class _Snapshot:
-    """Answers as the object did, or calls ``refuse`` with the attribute that it lacks.
+    """Stands in for an object. Calls ``refuse`` for any attribute that was lost.
 
-    It is no real instance, because data from the server must not build any class.
+    It is not a real instance, because data from the server must not construct arbitrary
+    classes.
     """
 
     def __init__(
@@ -255,6 +259,7 @@ def _refusing(method: str) -> Callable[..., NoReturn]:
     return lambda snapshot, *_: snapshot._refuse(method)
 
 
-# Python's default for ``==`` would answer False, and so change the task's path.
+# Make these operators raise. Python's default for ``==`` would answer False, and so
+# change the task's path.
 for _operator in _OPERATORS:
     setattr(_Snapshot, f"__{_operator}__", _refusing(f"__{_operator}__"))

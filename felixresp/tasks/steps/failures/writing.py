@@ -21,11 +21,13 @@ from felixresp.tasks.steps.failures import snapshots
 from felixresp.tasks.steps.failures.classes import STAND_IN, names_of
 from felixresp.worker.failures import Failure
 
-_TEXT_MAX = 64 * 1024  # Characters of the message, and of all attributes together.
+# The most characters for the message, and for all attributes together.
+_TEXT_MAX = 64 * 1024
 _TRACE_MAX = 2000
 _DEPTH_MAX = 10
-# The members of collections that one record may visit. A size is known only after
-# writing, whose work grows exponentially if objects refer to each other.
+# The most members of collections that one record may visit. A size limit is not enough:
+# a size is known only after writing, and the work of writing grows exponentially if
+# objects refer to each other.
 _WORK_MAX = 100_000
 _OBJECT_WORK = 10  # An object counts as ten members.
 COLLECTIONS = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
@@ -52,7 +54,10 @@ SCALARS = {
 
 
 def failure_record(error: Exception, named: Collection[str] = ()) -> str:
-    """``named`` has the attributes that the task's code may read from other objects."""
+    """Return the JSON record of a step's failure.
+
+    ``named`` has the attributes that the task's code may read from other objects.
+    """
     trace = "".join(format_tb(error.__traceback__)[1:])[-_TRACE_MAX:]
     record = {
         "error": Failure(error).summary,
@@ -83,7 +88,11 @@ class _Writer:
 
     @contextmanager
     def _visiting(self, value: object, work: int) -> Iterator[None]:
-        """Raises ValueError for a cycle or too much work, which loses the attribute."""
+        """Count the work of writing a value.
+
+        Raises ValueError for a cycle or too much work. The attribute is then not
+        stored.
+        """
         if id(value) in self._path or work > self._work_left:
             raise ValueError(work)
         self._work_left -= work
@@ -100,9 +109,11 @@ class _Writer:
             "message": message_of(error),
             **self._attributes(attributes, depth, _Room(_TEXT_MAX)),
         }
+
         lost_before = getattr(type(error), STAND_IN, {})
         data["lost"] += lost_before
         data["snapshots"] |= lost_before
+
         if isinstance(error, ExceptionGroup):
             members = [self.exception(one, depth - 1) for one in error.exceptions]
             data["group"] = error.message, members
@@ -120,9 +131,11 @@ class _Writer:
         for name, value in attributes.items():
             with suppress(TypeError, ValueError):
                 kept[name] = room.take(self._plain(value, depth))
+
         lost = [name for name in attributes if name not in kept]
         by_name = {}
-        # The arguments are often the same objects, and read less often.
+        # Write ``args`` last: it often repeats the other attributes, and is read less
+        # often.
         for name in sorted(lost, key=lambda name: name == "args"):
             with suppress(Exception):
                 by_name[name] = room.take(self._snapshot(attributes[name], depth))
@@ -133,7 +146,10 @@ class _Writer:
             with self._visiting(value, len(value)):
                 return self._collection(value, depth - 1)
         if depth == _DEPTH_MAX and (headers := snapshots.describe_headers(value)):
-            return headers  # Deeper ones may be a client's, with its credentials.
+            # Only at the top level: deeper headers may be a client's, with its
+            # credentials.
+            return headers
+
         with self._visiting(value, _OBJECT_WORK):
             description = snapshots.describe(value)
             fields = dict(snapshots.fields(value, self._named)) if depth > 0 else {}
@@ -158,6 +174,7 @@ class _Writer:
         """Return a JSON scalar, or a type's name and its data. Raises TypeError."""
         if _is_text(value):
             value = str(value)
+
         kind = type(value)
         if value is None or kind in (bool, int, float, str):
             return value
@@ -166,6 +183,7 @@ class _Writer:
                 return name, scalar.write(value)
         if isinstance(value, Enum):
             return "enum", (names_of(kind, Enum), self._plain(value.value, depth))
+
         if depth > 0 and isinstance(value, Exception):
             with self._visiting(value, _OBJECT_WORK):
                 return "exception", self.exception(value, depth - 2)
@@ -188,7 +206,8 @@ def _attributes(error: Exception) -> Iterator[tuple[str, object]]:
         return
     yield "args", vars(BaseException)["args"].__get__(error)
     for kind in type(error).__mro__:
-        if kind in (BaseException, AttributeError):  # Tracebacks read their slots.
+        # Skip these two classes: Python reads their slots to print a traceback.
+        if kind in (BaseException, AttributeError):
             continue
         for name, slot in vars(kind).items():
             if isinstance(slot, MemberDescriptorType):

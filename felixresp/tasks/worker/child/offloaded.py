@@ -14,7 +14,8 @@ from typing import Any
 
 from felixresp.tasks.execution import Run
 
-_STUCK_MAX = 4  # Threads that timed-out jobs have left behind.
+# How many threads timed-out jobs may leave running before the process is recycled.
+_STUCK_MAX = 4
 _Owner = Callable[[], Run | None]  # Returns the job whose code is calling.
 
 
@@ -23,12 +24,17 @@ class Offloaded:
         self._calls: dict[Future[Any], Run] = {}
         self.track(loop, owner)
         if not _default_executor(loop):  # A start hook may set one.
-            # A timeout cannot end a thread, so each job has one more to lose.
+            # A timeout cannot end a thread. So add one thread for each slot, and some
+            # for those that are stuck, to asyncio's default number.
             threads = min(32, (os.cpu_count() or 1) + 4) + slots + _STUCK_MAX
             loop.set_default_executor(ThreadPoolExecutor(threads, "asyncio"))
 
     def track(self, loop: Any, owner: _Owner) -> None:
-        """Wrap the loop's methods. The application chooses its class, as for uvloop."""
+        """Wrap the loop's methods, to learn which job starts each call or subprocess.
+
+        A subclass would not do: the application chooses the loop's class, as for
+        uvloop.
+        """
         run_in_executor, set_default = loop.run_in_executor, loop.set_default_executor
 
         def submit(executor: Executor | None, func: Any, *args: Any) -> Any:
@@ -42,7 +48,8 @@ class Offloaded:
 
         def remember_default(executor: Executor) -> None:
             set_default(executor)
-            loop._default_executor = executor  # uvloop hides its own.
+            # uvloop does not expose its default executor.
+            loop._default_executor = executor
 
         loop.run_in_executor, loop.set_default_executor = submit, remember_default
         loop.subprocess_exec = partial(_spawn, loop.subprocess_exec, owner)

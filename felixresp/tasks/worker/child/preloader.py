@@ -36,7 +36,8 @@ _ADOPTION_POLL_S = 0.001
 def main() -> None:
     supervisor, socket_fd = map(int, sys.argv[1:])
     end_with_parent(supervisor)
-    disregard_signals()  # systemd signals every process.
+    # systemd sends SIGTERM to every process, but the supervisor must lead the drain.
+    disregard_signals()
     with socket.socket(fileno=socket_fd) as requests:
         requests.set_inheritable(False)
         with requests.makefile("rb") as file:
@@ -48,7 +49,9 @@ def main() -> None:
             reply_fd, *descriptors = _fork_on_request(requests, preloaded)
 
     end_with_parent(supervisor)
-    os.setsid()  # Before the supervisor learns the ID, since it kills by group.
+    # Start the process group before the supervisor learns the ID, since it kills by
+    # group.
+    os.setsid()
     os.write(reply_fd, b"%d" % os.getpid())
     os.close(reply_fd)
     run_process(descriptors, preloaded.app)
@@ -107,7 +110,8 @@ def _fork_on_request(requests: socket.socket, preloaded: _Preloaded) -> list[int
         if not descriptors:
             break
 
-        for stream in sys.stdout, sys.stderr:  # Or each fork would write it again.
+        # Flush now, or each fork would write the buffered output again.
+        for stream in sys.stdout, sys.stderr:
             with suppress(Exception):
                 stream.flush()
         if not (child := os.fork()):

@@ -14,7 +14,9 @@ from felixresp.tasks.execution.settlement import ack_command
 from felixresp.tasks.worker.options import log
 from felixresp.worker.failures import Failure
 
-_LARGE = 2**18  # Characters. A server may close the connection for 1 MiB.
+# A result with more characters is sent by itself. A server may close the connection for
+# a request of 1 MiB.
+_LARGE = 2**18
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -26,7 +28,7 @@ class Claim:
     is_lost: bool = False
     is_cancelled: bool = False
     has_ended: bool = False
-    settlement: Settlement = field(init=False)  # Once it has ended.
+    settlement: Settlement = field(init=False)  # Set when the job has ended.
 
     @property
     def has_large_result(self) -> bool:
@@ -52,6 +54,7 @@ class Claim:
             " return less, or raise proto-max-bulk-len and client-query-buffer-limit"
         )
         log.error("%s %s is a dead letter: %s", job.stream, job.entry_id, text)
+
         failure = Failure(SerializationError(text))
         self.settlement = Settlement(
             "FATAL",
@@ -74,11 +77,13 @@ class Answer:
     acked: list[Claim] = field(default_factory=list)
     nacks: list[SentNack] = field(default_factory=list)
     refused: list[Claim] = field(default_factory=list)  # Their transaction has failed.
-    # Entry IDs. After a lost claim, another worker may have given up on a finished job.
+    # The IDs of an XACK that missed some entries. After a lost claim, another worker
+    # may have dead-lettered a job that has now succeeded.
     maybe_dead: list[str] = field(default_factory=list)
-    # Of jobs that this batch has ended, and that had a result already.
+    # Results that were not stored, because their jobs already had one.
     unstored: list[Result] = field(default_factory=list)
-    # Not settled, as the server has refused XJOB FINISH. They go again without records.
+    # Claims that are not settled, because the server has refused XJOB FINISH. They are
+    # sent again without their history records.
     to_resend: list[Claim] = field(default_factory=list)
     lost_records: int = 0
     history_refusal: str = ""
@@ -95,8 +100,10 @@ class Answer:
 class Batch:
     """The commands that settle some jobs of one stream.
 
-    Jobs that write something, such as a result, come last and in one transaction. So a
-    server that refuses writes still takes the acks and nacks of the others.
+    A result shares a transaction with its ack or nack, so that no crash leaves a job
+    acked without its result. That transaction comes last, and has only the jobs that
+    write something. So a server that refuses writes still takes the acks and nacks of
+    the others.
     """
 
     def __init__(self, stream: str, claims: list[Claim]) -> None:
@@ -112,6 +119,7 @@ class Batch:
                 with_writes.append(claim)
             else:
                 without_writes.append(claim)
+
         self._plain = _Part(stream, extra_commands, without_writes)
         self._transaction: _Part | None = None
         self.commands = self._plain.commands.copy()
@@ -150,6 +158,7 @@ class _Part:
         self._commands_before = len(before)
         self._acked: list[Claim] = []
         self._nacked: dict[Claim, Delivery] = {}
+
         recorded: list[Claim] = []
         records: list[tuple[str, Record]] = []
         for claim in claims:
@@ -161,10 +170,12 @@ class _Part:
             else:
                 self._nacked[claim] = claim.latest
                 self.commands.append(claim.nack())
+
         self._acked_ids = [claim.first.entry_id for claim in self._acked]
         if self._acked:
             self.commands.append(ack_command(stream, self._acked_ids))
-        self._recorded: list[list[Claim]] = []  # Those of each XJOB FINISH.
+
+        self._recorded: list[list[Claim]] = []  # The claims of each XJOB FINISH.
         for at in range(0, len(records), FINISH_JOBS_MAX):
             some = slice(at, at + FINISH_JOBS_MAX)
             self._recorded.append(recorded[some])
@@ -179,13 +190,16 @@ class _Part:
             answer.nacks.append(SentNack(claim, delivery, has_worked))
             if has_worked:
                 ended.append(claim)
+
         if None in replies:
             answer.unstored += self._unstored(ended, replies)
+
         if self._acked:
             answer.acked += self._acked
             count = next(counts)
             if isinstance(count, int) and count < len(self._acked):
                 answer.maybe_dead += self._acked_ids
+
         for claims, reply in zip(self._recorded, counts, strict=False):
             if isinstance(reply, Exception):
                 answer.resend_without_records(claims, reply)

@@ -17,8 +17,8 @@ from felixresp.worker.client import Client, RedisError, is_full, is_transient
 
 _Unsent = list[tuple[Report, Callable[[], None]]]
 
-_LARGE = 2**18  # Characters in one request.
-_TRIES = 5  # Hang-ups of a server that answers other requests.
+_LARGE = 2**18  # The most characters of reports to send in one request.
+_TRIES = 5  # Give up on a report after this many disconnects.
 _FIRST_PAUSE_S = 0.1
 _PAUSE_MAX_S = 5.0
 
@@ -32,6 +32,7 @@ class Reports:
         self._unsent: dict[str, _Unsent] = {}
 
     def add(self, report: Report, then: Callable[[], None]) -> None:
+        """Queue a report. ``then`` is called once it is sent, or has finally failed."""
         stream = report.parent.stream
         if stream not in self._unsent:
             self._unsent[stream] = []
@@ -39,15 +40,17 @@ class Reports:
         self._unsent[stream].append((report, then))
 
     async def _serve(self, stream: str) -> None:
-        """Send a stream's reports: what ends during a round trip goes in the next."""
+        """Send a stream's reports. Those added in a round trip go in the next."""
         while batch := self._unsent[stream]:
             self._unsent[stream] = []
             reports = [report for report, _ in batch]
+
             is_sent = False
             if sum(len(report.record) for report in reports) < _LARGE:
                 with suppress(RedisError, OSError):
                     await self._send(reports)
                     is_sent = True
+
             for report, then in batch:
                 if not is_sent:
                     await self._send_alone(report)
@@ -72,6 +75,7 @@ class Reports:
                 return await self._send([report])
             except (RedisError, OSError) as error:
                 failure = error
+
             if isinstance(failure, redis.ConnectionError):
                 tries += 1
                 with suppress(RedisError):  # This waits for the server.
@@ -81,6 +85,7 @@ class Reports:
             if tries >= _TRIES:
                 text = "cannot report to the parent %r in %r: %s"
                 return log.error(text, parent.job_id, parent.stream, failure)
+
             if pause_s == _FIRST_PAUSE_S and is_full(failure):
                 text = "finished children wait until the server takes their results: %s"
                 log.warning(text, failure)

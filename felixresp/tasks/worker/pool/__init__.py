@@ -31,8 +31,10 @@ from felixresp.tasks.worker.pool.quick_jobs import QuickJobs, takes_batches
 _RESTART_S = 1.0  # The shortest time from a process's start to its successor's.
 _FAILED_START_S = 5.0
 _FAILED_ISOLATION_S = 60.0
-_IDLE_S = 300.0  # Then an isolated process ends.
-_FILES_EACH = 6  # A process takes up to three descriptors; half stay for connections.
+_IDLE_S = 300.0  # An isolated process ends after being idle for this long.
+# The descriptors to budget for each process. One takes up to three, and half of the
+# limit is kept for connections.
+_FILES_EACH = 6
 _STARTING_MAX = min(os.cpu_count() or 1, 8)
 
 
@@ -58,19 +60,25 @@ class Pool:
         self.running = 0  # Jobs that have a slot.
         self.app: ipc.Ready | None = None
         self.relay = RelayStatus()
+
         self._quick_jobs = QuickJobs(options.concurrency, self._on_quick_jobs_overdue)
         self._preloader = Preloader(options) if options.preload else None
         self._memory = MemoryBudget(self._preloader)
         self._guard: asyncio.Task[None] | None = None
+
         self._shared: list[Process] = []
         self._isolated: list[Process] = []
         self._waiting: deque[Assignment] = deque()
         # With a concurrency of 1, every job is alone anyway.
         self._to_isolate = deque() if options.concurrency > 1 else self._waiting
-        self._timed_tasks: set[str] = set()  # Plain ones with a timeout.
-        self._loaded_at = time.monotonic()  # Or when no start was needed.
-        self._has_crashed = False  # No shared process has loaded it since.
-        self._cannot_isolate = False  # The last isolated process has not loaded it.
+        self._timed_tasks: set[str] = set()  # The plain tasks that have a timeout.
+
+        # When a process last loaded the application, or none needed to.
+        self._loaded_at = time.monotonic()
+        # A shared process has crashed, and none has loaded the application since.
+        self._has_crashed = False
+        # The last isolated process has failed to load the application.
+        self._cannot_isolate = False
         self._has_warned = False
         self._is_draining = False
         self._is_closed = asyncio.Event()
@@ -81,7 +89,7 @@ class Pool:
 
     @property
     def has_process(self) -> bool:
-        """Whether jobs can run. A recycled process's successor counts as it starts."""
+        """Whether jobs can run, or will once a recycled process is replaced."""
         is_intact = bool(self.app) and not self._has_crashed
         return is_intact or any(process.is_ready for process in self._shared)
 
@@ -124,6 +132,7 @@ class Pool:
             for slot, job in process.jobs.items():
                 if code := code_of(job.delivery):
                     process.cancel(slot, kill=code == ipc.KILLED)
+
         for waiting in self._waiting, self._to_isolate:
             for job in list(waiting):
                 if code_of(job.delivery):
@@ -132,7 +141,9 @@ class Pool:
 
     def announce_shutdown(self) -> None:
         self._is_draining = True
-        for _ in range(len(self._to_isolate)):  # Another worker can start them now.
+        # Nack the jobs with a timeout that still wait for a process, so that another
+        # worker can start them now.
+        for _ in range(len(self._to_isolate)):
             job = self._to_isolate.popleft()
             if job.delivery.task in self._timed_tasks and not job.error:
                 self._give_back(job)
@@ -158,7 +169,8 @@ class Pool:
             await self._preloader.wait_closed()
 
     def untimed_runs(self, least_s: float) -> list[tuple[Process, Assignment, float]]:
-        """Return the jobs without a timeout that have run so long, with their times."""
+        """Return the jobs without a timeout that have run for at least ``least_s``,
+        each with its process and its running time."""
         return [
             (process, job, took_s)
             for process in self._shared + self._isolated
@@ -170,7 +182,8 @@ class Pool:
         """End processes that are stuck or not needed. Call this twice a second."""
         now = time.monotonic()
         limit_s = self._options.start_timeout
-        # An isolated process may hold the port or the memory that a shared one needs.
+        # An isolated process may hold a port or memory that a shared one needs to
+        # start.
         is_in_the_way = now - self._loaded_at > 2 * _FAILED_START_S
         for process in self._shared + self._isolated:
             process.collect()
@@ -181,12 +194,14 @@ class Pool:
             is_idle = process.is_ready and process.is_isolated and not process.jobs
             if is_idle and (is_in_the_way or now - process.idle_since > _IDLE_S):
                 process.end()
+
         serving = [process for process in self._shared if not process.is_recycled]
         if not serving or any(process.is_ready for process in serving):
             self._loaded_at = now
         elif now - self._loaded_at > limit_s:
             text = f"no process has loaded {self._options.app} for {limit_s:g} s"
             self._listener.fail(f"{text}: correct it, or raise --start-timeout")
+
         self._adjust()
 
     # --- jobs
@@ -197,13 +212,16 @@ class Pool:
             for waiting in self._waiting, self._to_isolate:
                 while waiting:
                     self._give_back(waiting.popleft())
+
         if self._cannot_isolate:
             self._lend_shared_processes()
         self._fill(self._shared, self._waiting)
+
         if self._waiting or not (self._is_draining or self._is_closed.is_set()):
             serving = sum(not process.is_recycled for process in self._shared)
             for _ in range(self._options.processes - serving):
                 self._start(self._shared)
+
         if self._to_isolate and self._to_isolate is not self._waiting:
             self._fill(self._isolated, self._to_isolate)
             while self._needs_isolated_process():
@@ -222,10 +240,12 @@ class Pool:
                 job.is_quick = False
             process.assign(job)
             free[process] = process.free_slots
+
         for process in processes:
             process.flush()
 
     def _on_quick_jobs_overdue(self) -> None:
+        """End a batch that is taking too long: give each waiting job its own thread."""
         for process in self._shared:
             process.collect()
             if len(process.jobs) > 1:
@@ -233,6 +253,7 @@ class Pool:
         self._listener.on_free_slot()
 
     def _lend_shared_processes(self) -> None:
+        """Let idle shared processes each run one job that must run alone."""
         for process in self._shared:
             if self._to_isolate and process.free_slots and not process.jobs:
                 process.assign(replace(self._to_isolate.popleft(), is_alone=True))
@@ -282,6 +303,7 @@ class Pool:
             self.relay.note(report)
         else:
             self._on_ready(process, report)
+
         if process.is_recycled and not process.jobs:
             process.end()
         self._adjust()
@@ -315,13 +337,18 @@ class Pool:
         self._listener.on_finished(job, report)
 
     def _take_over(self, process: Process, how: str) -> None:
-        """Take over the jobs of an ended process. Blame one only if it was alone."""
+        """Settle or restart the jobs of an ended process.
+
+        A job is blamed for the end only if it was alone in the process.
+        """
         culprit = process.culprit(how)
         for slot in list(process.failed):
             self._finish_without_hooks(process, slot)
+
         if culprit:
             (job,) = process.jobs.values()
-            if job.error:  # A hook has ended the process too.
+            # The process was only running the hooks of a failed job, and died too.
+            if job.error:
                 self._give_back(job)
             else:
                 self._isolate(culprit, first=True)
@@ -341,6 +368,7 @@ class Pool:
                     text = "%s starts again: its process %s"
                     log.warning(text, label(job.delivery), how)
                 self._isolate(job)
+
         process.jobs.clear()
 
     # --- processes
@@ -354,10 +382,12 @@ class Pool:
         starting = sum(not process.has_loaded for process in usable)
         if starting >= min(len(self._to_isolate), _STARTING_MAX):
             return False
+
         has_memory = self._memory.allows(self.processes, starting + 1)
         has_files = len(usable) < os.sysconf("SC_OPEN_MAX") // _FILES_EACH
         if not usable or (has_memory and has_files):
             return True
+
         if not self._has_warned:
             self._has_warned = True
             text = "%s allows no more than %d isolated processes: jobs wait"
@@ -380,8 +410,10 @@ class Pool:
         self._tasks.create_task(self._follow(kind, process))
 
     async def _follow(self, kind: list[Process], process: Process) -> None:
+        """Run a process until it ends, then deal with its jobs and replace it."""
         how = await process.run()
-        if len(process.jobs) > 1 and not process.is_ending:  # They will start again.
+        # These jobs will start again, so first learn which of them are cancelled.
+        if len(process.jobs) > 1 and not process.is_ending:
             await self._listener.check_for_cancels(list(process.jobs.values()))
         self._take_over(process, how)
         if not (process.is_ending or process.is_overdue):
@@ -394,6 +426,7 @@ class Pool:
         if not (process.has_loaded or self.app):
             self._listener.fail(f"cannot load {self._options.app}: its process {how}")
             return
+
         log.error("%s %s", process, how)
         if not process.is_isolated:
             self._has_crashed = True
@@ -406,6 +439,7 @@ class Pool:
                 log.warning(f"{text} an idle process", self._options.app)
             self._cannot_isolate = True
             pause_s = _FAILED_ISOLATION_S
+
         self._assign()
         with suppress(TimeoutError):
             left_s = process.began + pause_s - time.monotonic()
@@ -415,6 +449,6 @@ class Pool:
 def _was_killed(job: Delivery) -> bool:
     """Tell whether the job's last attempt has ended its process.
 
-    That may have been in another worker, so the stored reason is all that tells.
+    That may have been in another worker, so only the stored reason shows it.
     """
     return job.last_reason.startswith(WorkerLost.__name__) or KILLED in job.last_reason

@@ -10,9 +10,12 @@ from felixresp.system.memory import Sizes, sizes_of, usable_bytes
 from felixresp.tasks.worker.pool.preload import Preloader
 from felixresp.tasks.worker.pool.process import Process
 
-_SHARE = 0.8  # Beyond it, jobs wait for the isolated processes that there are.
+# The share of the usable memory above which no more isolated processes start.
+_SHARE = 0.8
 _MEASURE_S = 1.0
-_PAUSE_FACTOR = 20  # Measuring gigabytes is slow, and stalls the supervisor.
+# Measuring gigabytes is slow, and stalls the supervisor. So the pause between
+# measurements is at least this many times as long as the last one took.
+_PAUSE_FACTOR = 20
 
 
 class MemoryBudget:
@@ -27,8 +30,9 @@ class MemoryBudget:
         largest = max(sizes, default=0)
         needed = sum(sizes) + new * largest
 
-        # A resident size includes shared pages and mapped files. Measuring is slow, and
-        # needless if all would fit anyway, with a preloading process among them.
+        # Resident sizes overestimate, since they include shared pages and mapped files.
+        # An exact measurement is slow, so skip it if everything fits anyway, even with
+        # a preloading process as large as the largest.
         if needed + largest > self._limit:
             pids = [each.pid for each in (self._preloader, *processes) if each]
             with suppress(OSError):  # The kernel is old, or a process has just ended.
@@ -36,14 +40,16 @@ class MemoryBudget:
         return needed <= self._limit
 
     def _measured_total(self, pids: list[int], new: int) -> int:
-        """Count shared pages once, and none that the kernel can drop.
+        """Return the memory needed with ``new`` more processes.
 
-        A new process adds only private memory.
+        Shared pages count once, and pages that the kernel can drop do not count. A new
+        process adds only private memory.
         """
         if (began := time.monotonic()) >= self._measure_at:
             self._sizes = {pid: sizes_of(pid) for pid in pids}
             now = time.monotonic()
             self._measure_at = now + max(_MEASURE_S, _PAUSE_FACTOR * (now - began))
+
         known = [self._sizes[pid] for pid in pids if pid in self._sizes]
         new += len(pids) - len(known)
         largest = max((sizes.private for sizes in known), default=0)

@@ -16,8 +16,10 @@ from felixresp.tasks.worker.options import log
 from felixresp.tasks.worker.pool.process import Process
 from felixresp.tasks.worker.pool.spawning import signal_group
 
-_FULL = 0.95  # Of the limit.
-_GROWTH_MAX = 8 << 30  # Bytes a second. The next check comes before that fills it.
+_FULL = 0.95  # The share of the memory limit at which to kill.
+# The assumed fastest growth, in bytes a second. The next check comes before growth at
+# this rate could reach _FULL.
+_GROWTH_MAX = 8 << 30
 _PAUSE_MIN_S = 0.002
 _IDLE_PAUSE_MIN_S = 0.02
 _PAUSE_MAX_S = 0.5
@@ -33,6 +35,7 @@ async def guard_memory(candidates: Callable[[], dict[int, Process]]) -> None:
         processes = candidates()
         if ratio >= _FULL and processes:
             await _kill_largest(processes)
+
         left_s = (_FULL - ratio) * limit / _GROWTH_MAX
         least_s = _PAUSE_MIN_S if processes else _IDLE_PAUSE_MIN_S
         await asyncio.sleep(min(max(left_s, least_s), _PAUSE_MAX_S))
@@ -56,7 +59,8 @@ async def _kill_largest(processes: dict[int, Process]) -> None:
 
 @contextmanager
 def _stopped(groups: list[int]) -> Iterator[None]:
-    """Keep processes from growing: to measure them and free one's memory takes time."""
+    """Stop the process groups during the block, so that they cannot grow while they are
+    measured and one is killed."""
     for group in groups:
         signal_group(group, signal.SIGSTOP)
     try:
@@ -72,6 +76,7 @@ def process_trees(roots: list[int]) -> dict[int, set[int]]:
     for pid, parent, group in list_processes():
         below[parent].append(pid)
         below[group].append(pid)
+
     trees = {root: {root} for root in roots}
     for root, tree in trees.items():
         unvisited = [root]

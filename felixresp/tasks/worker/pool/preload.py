@@ -19,7 +19,7 @@ _MODULE = "felixresp.tasks.worker.child.preloader"
 _EXIT_S = 2.0
 _FORK_S = 30.0
 _PID_BYTES = 32
-_UNKNOWN_STATUS = 255  # As asyncio reports it.
+_UNKNOWN_STATUS = 255  # asyncio reports this for an unknown exit status too.
 
 
 class Fork:
@@ -76,7 +76,8 @@ class Preloader:
         """Start no more forks, and interrupt an import or a request that hangs."""
         self._is_closed = True
         if self._has_loaded:
-            # A request gets time to end, since a killed process deletes no files.
+            # Give a pending request time to end: if the preloading process is killed,
+            # it cannot delete its temporary files.
             asyncio.get_running_loop().call_later(_EXIT_S, self._kill_if_busy)
         else:
             self._kill_if_busy()
@@ -108,8 +109,10 @@ class Preloader:
         self._socket.setblocking(False)
         with theirs:
             self._process = await spawn(_MODULE, [theirs.fileno()])
+
         if self._is_closed:
             self._kill()
+
         loop = asyncio.get_running_loop()
         setup = ipc.frame((self._options, [os.getcwd(), *sys.path]))
         await loop.sock_sendall(self._socket, setup)
@@ -133,7 +136,8 @@ class Preloader:
         if self._process is None:
             return ""
         self._socket.close()
-        with suppress(TimeoutError):  # One that is exiting may still write why.
+        # A process that is exiting may still be printing its error.
+        with suppress(TimeoutError):
             await asyncio.wait_for(self._process.wait(), _EXIT_S)
         self._kill()
         status = await self._process.wait()

@@ -24,10 +24,13 @@ from felixresp.tasks.worker.pool.spawning import describe_exit, kill_group, spaw
 KILLED = "Its process was killed."
 _MODULE = "felixresp.tasks.worker.child"
 _TOO_LARGE = "was killed by --oom-guard, since the container's memory was nearly full"
-_EXIT_S = 5.0  # For cancelled tasks, stop hooks and atexit functions.
+_EXIT_S = 5.0  # The time to exit: for cancelled tasks, stop hooks and atexit functions.
+# The extra time for an overdue job in a frozen process with several jobs, since another
+# job may be the one that holds the GIL.
 _UNEXPLAINED_S = 5.0
-_KILL_S = 5.0  # For a process to end a killed job by itself.
-_GROUP_EXIT_S = 1.0  # Zombies stay in a process group if nobody reaps them.
+_KILL_S = 5.0  # How long a process gets to end a killed job by itself.
+# The longest wait for a killed group, in which zombies stay if nobody reaps them.
+_GROUP_EXIT_S = 1.0
 _GROUP_POLL_S = 0.01
 
 
@@ -45,25 +48,31 @@ class Process:
         self._on_report = on_report
         self.is_isolated = is_isolated  # It runs one job at a time, and only on demand.
         self.jobs: dict[int, ipc.Assignment] = {}  # By slot.
-        self.failed: dict[int, ipc.Finished] = {}  # Those in their failure hooks.
+        # The outcomes of the jobs that are running their failure hooks, by slot.
+        self.failed: dict[int, ipc.Finished] = {}
+
         self.has_loaded = False
         self.is_ready = False  # It has loaded the application, and has not ended.
         self.is_recycled = False  # It gets no more jobs.
-        self.is_ending = False  # By the supervisor's wish, and for no job's fault.
+        self.is_ending = False  # The supervisor is ending it, through no job's fault.
         self.began = self.idle_since = time.monotonic()
+
         self._process: asyncio.subprocess.Process | Fork | None = None
         self._pipe_fd: int | None = None
         self._is_frozen = False
         self._is_killed = False
         self._is_too_large = False
-        self._has_exited = asyncio.Event()  # With its subprocesses, if it was killed.
-        self._is_lent = False  # To one job.
+        # Set when the process has exited. If it was killed, its subprocesses have too.
+        self._has_exited = asyncio.Event()
+        self._is_lent = False  # This shared process is running one job alone.
         self._has_leftovers = False  # A killed job may have left subprocesses.
         self._jobs_left = options.max_jobs or math.inf
+
         self._free = list(range(1 if is_isolated else options.concurrency))
         self._unsent: list[ipc.Assignment] = []
         self._overdue: dict[int, str] = {}
-        # The slots of killed jobs, and from when only the process's end can stop each.
+        # By slot of a killed job: the time from which only ending the process can stop
+        # it.
         self._stuck_from: dict[int, float] = {}
 
     @property
@@ -93,23 +102,29 @@ class Process:
         except OSError as error:
             self._close_pipe()
             return f"cannot be started: {error}"
-        if self.is_isolated:  # It gets no quick jobs, and descriptors limit its kind.
+        # An isolated process gets no quick jobs, so it needs no pipe. The limit on
+        # descriptors decides how many can run.
+        if self.is_isolated:
             self._close_pipe()
         reading = asyncio.create_task(self._read())
-        if self._is_killed:  # While it started.
+        if self._is_killed:  # kill() was called while it was starting.
             self.kill()
+
         status = await process.wait()
         self.is_ready = False
         if status or self.jobs or self._has_leftovers:
             kill_group(process.pid)
             await _wait_for_group(process.pid)
+
         self._has_exited.set()
         with suppress(OSError):  # A task's own child may keep the socket open.
             self._socket.shutdown(socket.SHUT_RD)
+        # Read the last reports before returning, or finished jobs would be run again.
         await reading
         self.collect()
         self._close_pipe()
         self._writer.close()
+
         if self._is_too_large and status == -signal.SIGKILL:
             return _TOO_LARGE
         return describe_exit(status)
@@ -136,6 +151,8 @@ class Process:
 
     def collect(self) -> None:
         """Pass on the reports that wait in the pipe."""
+        # A report may free a job's ordering key, so wait until a killed process has
+        # exited.
         is_dying = self._is_killed and not self._has_exited.is_set()
         if self.jobs and self._pipe_fd is not None and not is_dying:
             for report in report_pipe.read(self._pipe_fd):
@@ -248,6 +265,7 @@ class Process:
         self._is_frozen = now - activity.tick[0] > ipc.FROZEN_S
         if not self._is_frozen or self.is_ending:
             return
+
         begun = list(filter(self.has_begun, self.jobs))
         patience_s = _UNEXPLAINED_S if len(self.jobs) > 1 else 0
         late = [slot for slot in begun if activity.late_s(slot, now) > patience_s]
@@ -288,6 +306,7 @@ class Process:
                 self._process = await self._preloader.fork(shared)
             else:
                 self._process = await spawn(_MODULE, shared)
+
         self._reader, self._writer = await asyncio.open_connection(sock=self._socket)
         self._writer.write(ipc.frame((self._options, slots, [os.getcwd(), *sys.path])))
         return self._process
@@ -313,7 +332,9 @@ class Process:
             while data := await self._reader.read(ipc.READ_BYTES):
                 received += data
                 while report := ipc.take_message(received):
-                    if self._is_killed:  # The report may free a job's key.
+                    # The report may free a job's ordering key. Wait until the killed
+                    # process has exited, or the key's next job could overlap with it.
+                    if self._is_killed:
                         await self._has_exited.wait()
                     if report == ipc.COLLECT:
                         self.collect()

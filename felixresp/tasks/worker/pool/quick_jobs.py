@@ -19,18 +19,19 @@ from felixresp.tasks.worker.ipc import Assignment, Finished
 from felixresp.tasks.worker.pool.process import Process
 
 _QUICK_S = 0.0005
-_WAIT_MIN_S = 0.004  # For a batch. Between these, it gets _QUICK_S for each slot.
+# A batch may take _QUICK_S for each slot, but within these two limits.
+_WAIT_MIN_S = 0.004
 _WAIT_MAX_S = 0.02
 _LONG_S = 0.05
-_WEIGHT = 1 / 32  # Of the latest job in its task's moving average.
+_WEIGHT = 1 / 32  # The weight of the latest job in its task's moving average.
 _OUTLIER_S = 0.02  # A longer job counts as this, so that the average recovers soon.
 
 
 def takes_batches(process: Process) -> bool:
     """Tell whether quick jobs may share a thread in this process.
 
-    Not beside a long job: if that computes, a thread waits 5 ms for the GIL after each
-    write, and only separate threads can wait at the same time.
+    They may not while it has a long job. If that job computes, a thread waits 5 ms for
+    the GIL after each write, and only separate threads can overlap those waits.
     """
     long_ago = time.monotonic() - _LONG_S
     oldest = next(iter(process.jobs.values()), None)
@@ -66,6 +67,7 @@ class QuickJobs:
             took_s = min(report.took_s, _OUTLIER_S)
             average_s = self._average_s.get(report.task, took_s)
             self._average_s[report.task] = average_s + _WEIGHT * (took_s - average_s)
+
         self._batch.discard(job)
         if self._timer and not self._batch:
             self._timer.cancel()

@@ -11,8 +11,11 @@ from contextlib import suppress
 
 
 async def spawn(module: str, descriptors: Sequence[int]) -> asyncio.subprocess.Process:
-    """Run a module's ``main``. In a session of its own it misses Ctrl-C, and is killed
-    with its children."""
+    """Run a module's ``main`` in a new process.
+
+    The process has its own session, so Ctrl-C does not reach it, and it can be killed
+    together with its children.
+    """
     code = f"from {module} import main; main()"
     return await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-c", code, *map(str, (os.getpid(), *descriptors))),

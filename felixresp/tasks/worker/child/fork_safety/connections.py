@@ -31,9 +31,10 @@ class Connections:
             )
 
     def disconnect(self) -> None:
-        """Let each look closed by its server, so that its client connects again.
+        """Make each connection look closed by its server, so clients reconnect.
 
-        Call this in a fork. A thread that exports metrics may connect at any time.
+        Call this in a fork. A thread that exports metrics may have connected at any
+        time, even after the import was checked.
         """
         for descriptor in self._peers():
             ours, theirs = socket.socketpair()
@@ -55,7 +56,8 @@ def _peer_of(descriptor: int) -> str:
     with suppress(OSError):
         is_blocking = os.get_blocking(descriptor)
         with socket.socket(fileno=os.dup(descriptor)) as copy:
-            os.set_blocking(descriptor, is_blocking)  # A default timeout changes it.
+            # Creating the socket changes this flag if a default timeout is set.
+            os.set_blocking(descriptor, is_blocking)
             peer = copy.getpeername() if copy.type == socket.SOCK_STREAM else ""
         if not isinstance(peer, tuple):
             return os.fsdecode(peer).replace("\0", "@")

@@ -41,7 +41,8 @@ def close_idle_connections() -> None:
 
 
 def warn_of_sqlite() -> None:
-    """A fork lacks its parent's file locks, but SQLite takes them for granted."""
+    """Warn of open SQLite files: a fork lacks its parent's file locks, but SQLite
+    assumes that it still holds them."""
     for path in sorted(_files_of_connections() | _files_with_sqlite_header()):
         log.warning(
             "the import has left the SQLite database %r open, so the forks of"
@@ -69,7 +70,7 @@ def _equals_new_connection(connection: Any, pool: Any) -> bool:
         spare_pool = pool.recreate()
         with closing(spare_pool.connect()) as proxy:
             new = proxy.dbapi_connection
-        if new is connection:  # The pool's creator has only this one.
+        if new is connection:  # The pool's creator always returns one connection.
             return False
 
         with closing(new):

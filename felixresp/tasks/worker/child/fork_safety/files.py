@@ -102,8 +102,11 @@ def _keeps_shared_position(descriptor: int) -> bool:
 
 
 def _can_have_own_position(descriptor: int) -> bool:
-    """With their own positions, forks that write would overwrite each other's data,
-    unless the file is in append mode. A file that is reopened loses its lock."""
+    """Tell whether the file can safely be reopened, with a position of its own.
+
+    Forks that write would overwrite each other's data, unless the file is in append
+    mode. A locked file would lose its lock.
+    """
     flags = fcntl.fcntl(descriptor, fcntl.F_GETFL)
     access = flags & os.O_ACCMODE
     only_appends = access == os.O_RDWR and bool(flags & os.O_APPEND)
@@ -114,7 +117,8 @@ def _can_have_own_position(descriptor: int) -> bool:
 
 
 def _reopen(descriptor: int) -> None:
-    # The link is a symbolic one, and no directory for a new temporary file.
+    # Drop the flags that would fail here: the path is a symbolic link, and not a
+    # directory for a new temporary file.
     flags = fcntl.fcntl(descriptor, fcntl.F_GETFL) & ~(os.O_NOFOLLOW | os.O_TMPFILE)
     with open(os.open(link_to(descriptor), flags), "rb", buffering=0) as own:
         own.seek(os.lseek(descriptor, 0, os.SEEK_CUR))

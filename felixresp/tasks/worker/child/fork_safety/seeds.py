@@ -61,7 +61,10 @@ def _unseeded_global_generator() -> Any:
 
 
 def _follows_from_seed(bits: Any) -> bool:
-    """Replay the seed, since ``numpy.random.set_state`` leaves no other trace."""
+    """Tell whether the generator's state follows from its original seed.
+
+    The seed is replayed, since ``numpy.random.set_state`` leaves no other trace.
+    """
     replay = type(bits)(bits._seed_seq)
     key = bits.state["state"]["key"].tobytes()
     for _ in range(_REPLAYED_KEYS_MAX):
@@ -89,7 +92,10 @@ def _holders_of(generators: tuple[Any, ...]) -> list[Any]:
 
 
 def _has_long_seed(generator: Any) -> bool:
-    """After ``numpy.random.seed``, a generator has no seed sequence at all."""
+    """Tell whether the seed is long enough to have come from the operating system.
+
+    After ``numpy.random.seed``, a generator has no seed sequence at all.
+    """
     sequence = getattr(generator._bit_generator, "_seed_seq", None)
     seed = getattr(sequence, "entropy", None)
     return isinstance(seed, int) and seed.bit_length() > _SHORT_SEED_BITS

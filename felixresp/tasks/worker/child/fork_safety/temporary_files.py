@@ -43,6 +43,7 @@ class TemporaryFiles:
 
 
 def _deletes_itself(directory: Any) -> bool:
-    """A directory stays if its finalizer is detached, or with ``delete=False``."""
+    """Tell whether a TemporaryDirectory is deleted at exit. It is not if its finalizer
+    is detached, or with ``delete=False``."""
     finalizer = getattr(directory, "_finalizer", None)  # A subclass may have none.
     return bool(finalizer and finalizer.alive and getattr(directory, "_delete", True))
