@@ -28,7 +28,7 @@ from felixresp.worker import CLAIM_MS
 EARLY_MS = 120_000 + CLAIM_MS
 ATTEMPTS_MIN = 3  # A lower ``max_attempts`` never gets a further run.
 _LOSSES = 4
-_LOSSES_IF_SPENT = 3
+_LOSSES_IF_OUT_OF_ATTEMPTS = 3
 WAITS = (
     f"{WORKER_DIED} several times while this job ran: a worker now runs one such job at"
     " a time"
@@ -39,7 +39,7 @@ BLAMED = (
 )
 _MARKS = WORKER_DIED, f"{WorkerLost.__name__}: {WORKER_DIED}"
 # The field in the job's hash that says that the suspect has started.
-_BEGUN = "suspect"
+_STARTED_FIELD = "suspect"
 _WAIT_S = 1.0, 3.0
 
 
@@ -50,13 +50,13 @@ def is_suspect(job: Delivery) -> bool:
     return all(map(_is_early, job.lost_ms))
 
 
-def becomes_suspect(job: Delivery, *, is_spent: bool) -> bool:
+def becomes_suspect(job: Delivery, *, is_out_of_attempts: bool) -> bool:
     """Tell whether the job's latest attempts were early losses, and enough of them."""
     needed = _LOSSES
     # A workflow's wait clears the mark of a suspect, but does not restore its attempts.
     # So a job that is out of attempts needs fewer losses.
-    if is_spent:
-        needed = 1 if job.last_reason.startswith(_MARKS) else _LOSSES_IF_SPENT
+    if is_out_of_attempts:
+        needed = 1 if job.last_reason.startswith(_MARKS) else _LOSSES_IF_OUT_OF_ATTEMPTS
     latest_ms = job.lost_ms[-needed:]
     return len(latest_ms) == needed and all(map(_is_early, latest_ms))
 
@@ -78,18 +78,18 @@ def amend(job: Delivery, settlement: Settlement) -> None:
 
     A suspect that is given back without a reason gets its mark again.
     """
-    forget_start = "HDEL", _key(job), _BEGUN
+    forget_start = "HDEL", _key(job), _STARTED_FIELD
     settlement.extra_commands = *settlement.extra_commands, forget_start
     if settlement.mode == "SILENT" and settlement.reason is None:
         settlement.reason = WAITS.encode()
 
 
 def note_start(job: Delivery) -> list[Command]:
-    return [("HSET", _key(job), _BEGUN, 1), *keep(_key(job))]
+    return [("HSET", _key(job), _STARTED_FIELD, 1), *keep(_key(job))]
 
 
 def read_start(job: Delivery) -> list[Command]:
-    return [("HGET", _key(job), _BEGUN)]
+    return [("HGET", _key(job), _STARTED_FIELD)]
 
 
 def _key(job: Delivery) -> str:

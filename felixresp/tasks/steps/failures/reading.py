@@ -142,7 +142,7 @@ def _instance(kind: Any, group: list[Any], values: Mapping[str, object]) -> Exce
 
 
 def _stand_in(
-    data: Mapping[str, Any], step: str, kept: Iterable[str], lost: Mapping[str, Any]
+    data: Mapping[str, Any], step: str, stored: Iterable[str], lost: Mapping[str, Any]
 ) -> type:
     """Return a subclass of the exception's class, with its name and the stored message.
 
@@ -190,7 +190,7 @@ def _stand_in(
             refuse(attribute, UnknownAttribute)
 
     # These class attributes shadow the bases' slots, which may be read-only.
-    body: dict[str, Any] = {one: None for one in kept if one != "args"}
+    body: dict[str, Any] = {one: None for one in stored if one != "args"}
     for one in lost:
         body[one] = property(lambda error, one=one: unknown(error, one))  # type: ignore[misc]
     body |= {

@@ -67,7 +67,7 @@ def failure_record(error: Exception, named: Collection[str] = ()) -> str:
     return json.dumps(record, separators=(",", ":"))
 
 
-class _Room:
+class _SizeBudget:
     def __init__(self, characters: int) -> None:
         self._left = characters
 
@@ -107,7 +107,7 @@ class _Writer:
         data: dict[str, Any] = {
             "class": names_of(type(error), Exception),
             "message": message_of(error),
-            **self._attributes(attributes, depth, _Room(_TEXT_MAX)),
+            **self._attributes(attributes, depth, _SizeBudget(_TEXT_MAX)),
         }
 
         lost_before = getattr(type(error), STAND_IN, {})
@@ -124,22 +124,22 @@ class _Writer:
         return data
 
     def _attributes(
-        self, attributes: Mapping[str, object], depth: int, room: _Room
+        self, attributes: Mapping[str, object], depth: int, budget: _SizeBudget
     ) -> dict[str, Any]:
         """Write plain attributes, then snapshots of the others, while there is room."""
-        kept = {}
+        plain = {}
         for name, value in attributes.items():
             with suppress(TypeError, ValueError):
-                kept[name] = room.take(self._plain(value, depth))
+                plain[name] = budget.take(self._plain(value, depth))
 
-        lost = [name for name in attributes if name not in kept]
+        lost = [name for name in attributes if name not in plain]
         by_name = {}
         # Write ``args`` last: it often repeats the other attributes, and is read less
         # often.
         for name in sorted(lost, key=lambda name: name == "args"):
             with suppress(Exception):
-                by_name[name] = room.take(self._snapshot(attributes[name], depth))
-        return {"attributes": kept, "lost": lost, "snapshots": by_name}
+                by_name[name] = budget.take(self._snapshot(attributes[name], depth))
+        return {"attributes": plain, "lost": lost, "snapshots": by_name}
 
     def _snapshot(self, value: Any, depth: int) -> dict[str, Any]:
         if depth > 0 and type(value) in (list, tuple, dict):
@@ -153,20 +153,20 @@ class _Writer:
         with self._visiting(value, _OBJECT_WORK):
             description = snapshots.describe(value)
             fields = dict(snapshots.fields(value, self._named)) if depth > 0 else {}
-            written = self._attributes(fields, depth - 4, _Room(snapshots.ROOM))
+            written = self._attributes(fields, depth - 4, _SizeBudget(snapshots.ROOM))
         is_whole = bool(fields) and not written["lost"]
         return description | written | snapshots.texts(value, is_whole=is_whole)
 
     def _collection(self, value: Any, depth: int) -> dict[str, Any]:
         """Write a collection of which some members need snapshots."""
-        room = _Room(_TEXT_MAX)
+        budget = _SizeBudget(_TEXT_MAX)
         members = []
         for member in value.values() if type(value) is dict else value:
             try:
                 written = self._plain(member, depth)
             except TypeError:
                 written = self._snapshot(member, depth)
-            members.append(room.take(written))
+            members.append(budget.take(written))
         keys = self._plain(list(value), depth) if type(value) is dict else None
         return {"collection": type(value).__name__, "members": members, "keys": keys}
 
