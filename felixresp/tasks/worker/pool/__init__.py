@@ -111,7 +111,7 @@ class Pool:
         self._tasks = tasks
         if self._options.oom_guard:
             self._guard = tasks.create_task(guard_memory(self._oom_candidates))
-        self._adjust()
+        self._assign_and_wake()
 
     def run(self, jobs: list[Assignment]) -> None:
         self.running += len(jobs)
@@ -202,7 +202,7 @@ class Pool:
             text = f"no process has loaded {self._options.app} for {limit_s:g} s"
             self._listener.fail(f"{text}: correct it, or raise --start-timeout")
 
-        self._adjust()
+        self._assign_and_wake()
 
     # --- jobs
 
@@ -306,7 +306,7 @@ class Pool:
 
         if process.is_recycled and not process.jobs:
             process.end()
-        self._adjust()
+        self._assign_and_wake()
 
     def _on_ready(self, process: Process, report: ipc.Ready) -> None:
         if self.app is None:
@@ -336,7 +336,7 @@ class Pool:
         self.running -= 1
         self._listener.on_finished(job, report)
 
-    def _take_over(self, process: Process, how: str) -> None:
+    def _take_over_jobs(self, process: Process, how: str) -> None:
         """Settle or restart the jobs of an ended process.
 
         A job is blamed for the end only if it was alone in the process.
@@ -373,7 +373,7 @@ class Pool:
 
     # --- processes
 
-    def _adjust(self) -> None:
+    def _assign_and_wake(self) -> None:
         self._assign()
         self._listener.on_free_slot()
 
@@ -399,27 +399,27 @@ class Pool:
         processes = self._shared + self._isolated if self.running else []
         return {pid: process for process in processes if (pid := process.pid)}
 
-    def _start(self, kind: list[Process]) -> None:
+    def _start(self, processes: list[Process]) -> None:
         process = Process(
             self._options,
             self._on_report,
-            is_isolated=kind is self._isolated,
+            is_isolated=processes is self._isolated,
             preloader=self._preloader,
         )
-        kind.append(process)
-        self._tasks.create_task(self._follow(kind, process))
+        processes.append(process)
+        self._tasks.create_task(self._run_process(processes, process))
 
-    async def _follow(self, kind: list[Process], process: Process) -> None:
+    async def _run_process(self, processes: list[Process], process: Process) -> None:
         """Run a process until it ends, then deal with its jobs and replace it."""
         how = await process.run()
         # These jobs will start again, so first learn which of them are cancelled.
         if len(process.jobs) > 1 and not process.is_ending:
             await self._listener.check_for_cancels(list(process.jobs.values()))
-        self._take_over(process, how)
+        self._take_over_jobs(process, how)
         if not (process.is_ending or process.is_overdue):
             await self._after_crash(process, how)
-        kind.remove(process)
-        self._adjust()
+        processes.remove(process)
+        self._assign_and_wake()
 
     async def _after_crash(self, process: Process, how: str) -> None:
         """Log a crash, and wait until the process may have a successor."""

@@ -72,16 +72,16 @@ def _stopped(groups: list[int]) -> Iterator[None]:
 
 def process_trees(roots: list[int]) -> dict[int, set[int]]:
     """Return each root with its descendants, and with the orphans of its group."""
-    below = defaultdict(list)
+    children = defaultdict(list)
     for pid, parent, group in list_processes():
-        below[parent].append(pid)
-        below[group].append(pid)
+        children[parent].append(pid)
+        children[group].append(pid)
 
     trees = {root: {root} for root in roots}
     for root, tree in trees.items():
         unvisited = [root]
         while unvisited:
-            found = set(below[unvisited.pop()]) - tree
+            found = set(children[unvisited.pop()]) - tree
             tree.update(found)
             unvisited += found
     return trees

@@ -27,7 +27,7 @@ _TOO_LARGE = "was killed by --oom-guard, since the container's memory was nearly
 _EXIT_S = 5.0  # The time to exit: for cancelled tasks, stop hooks and atexit functions.
 # The extra time for an overdue job in a frozen process with several jobs, since another
 # job may be the one that holds the GIL.
-_UNEXPLAINED_S = 5.0
+_FROZEN_GRACE_S = 5.0
 _KILL_S = 5.0  # How long a process gets to end a killed job by itself.
 # The longest wait for a killed group, in which zombies stay if nobody reaps them.
 _GROUP_EXIT_S = 1.0
@@ -267,8 +267,8 @@ class Process:
             return
 
         begun = list(filter(self.has_begun, self.jobs))
-        patience_s = _UNEXPLAINED_S if len(self.jobs) > 1 else 0
-        late = [slot for slot in begun if activity.late_s(slot, now) > patience_s]
+        grace_s = _FROZEN_GRACE_S if len(self.jobs) > 1 else 0
+        late = [slot for slot in begun if activity.late_s(slot, now) > grace_s]
         if late and (late == begun or any(activity.has_loop[slot] for slot in late)):
             self._overdue = dict.fromkeys(late, "A call into C was holding the GIL.")
             self.kill()
