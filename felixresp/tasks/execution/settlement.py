@@ -27,13 +27,13 @@ class Settlement:
     delay_s: float | None = None  # Until the redelivery.
     reason: bytes | None = None
     retry_count: int | None = None  # Replaces the server's count of attempts.
-    suspends: bool = False  # With SILENT and a delay.
+    suspends: bool = False  # Adds SUSPEND to a SILENT nack with a delay.
     step_keys: Sequence[str] = ()  # These keys are deleted together with the ack.
     new_fields: Sequence[str] = ()  # The fields of the entry that RESCHEDULE adds.
     # These may have keys of another cluster slot, so they cannot be in a transaction.
     extra_commands: Sequence[Command] = ()
-    # A child's outcome. It is sent before the ack or nack, since a crash after those
-    # would lose it.
+    # A child's outcome, for its parent. It is sent before the ack or nack, after which
+    # no run would send it again.
     to_parent: Report | None = None
     # The record for the queue's history, sent with the ack.
     record: Record | None = None

@@ -53,9 +53,9 @@ def is_suspect(job: Delivery) -> bool:
 def becomes_suspect(job: Delivery, *, is_out_of_attempts: bool) -> bool:
     """Tell whether the job's latest attempts were early losses, and enough of them."""
     needed = _LOSSES
-    # A workflow's wait clears the mark of a suspect, but does not restore its attempts.
-    # So a job that is out of attempts needs fewer losses.
     if is_out_of_attempts:
+        # One loss is enough for a former suspect whose mark a wait has cleared, since
+        # the wait did not restore its attempts. ``last_reason`` still shows that mark.
         needed = 1 if job.last_reason.startswith(_MARKS) else _LOSSES_IF_OUT_OF_ATTEMPTS
     latest_ms = job.lost_ms[-needed:]
     return len(latest_ms) == needed and all(map(_is_early, latest_ms))

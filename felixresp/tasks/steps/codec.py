@@ -45,7 +45,8 @@ class StepCodec(ResultCodec):
         super().check_result()
 
     def _hint(self, name: str) -> Any:
-        """Return the annotation, or Any if it has jobs: pydantic cannot load them."""
+        """Return the annotation, or Any if it has jobs, which pydantic cannot load, and
+        no other class that needs an annotation."""
         hint = super()._hint(name)
         if _is_task_result(get_origin(hint) or hint):
             raise self._refusal(RESULT, _OF_DJANGO)

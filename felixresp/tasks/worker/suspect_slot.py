@@ -24,8 +24,8 @@ class SuspectSlot:
         """Return whether a process may have the job now. A suspect takes the slot."""
         if not suspects.is_suspect(job):
             return True
-        # This suspect does not run: the process only settles its lost attempt.
         if job.lost_ms:
+            # This suspect does not run: the process only settles its lost attempt.
             return True
         now = time.monotonic()
         if self._job is not None and now < self._until:

@@ -159,8 +159,9 @@ def _stand_in(
 
     def refuse(attribute: str, kind: type[StepError] = StepError) -> NoReturn:
         job = find_job()
-        # The task has ended, so a hook, such as Sentry's, is inspecting the exception.
         if job and not job._steps.main:
+            # The task has ended, so a hook, such as Sentry's, is inspecting the
+            # exception.
             raise AttributeError(attribute)
         msg = (
             f"the attribute {attribute!r} of the {name} from the step {step!r} could"

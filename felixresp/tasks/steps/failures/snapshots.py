@@ -162,7 +162,7 @@ def _is_url(kind: type) -> bool:
 def rebuild_headers(description: Mapping[str, Any]) -> object:
     if not description["message"]:
         return _Headers(description["headers"])
-    message = HTTPMessage()  # It has None for a missing header.
+    message = HTTPMessage()  # This class returns None for a missing header.
     for name, text in description["headers"].items():
         message[name] = text
     return message

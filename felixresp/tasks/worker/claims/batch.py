@@ -80,7 +80,7 @@ class Answer:
     # The IDs of an XACK that missed some entries. After a lost claim, another worker
     # may have dead-lettered a job that has now succeeded.
     maybe_dead: list[str] = field(default_factory=list)
-    # Results that were not stored, because their jobs already had one.
+    # The results of jobs that this batch has ended, but that had a result already.
     unstored: list[Result] = field(default_factory=list)
     # Claims that are not settled, because the server has refused XJOB FINISH. They are
     # sent again without their history records.
@@ -100,10 +100,10 @@ class Answer:
 class Batch:
     """The commands that settle some jobs of one stream.
 
-    A result shares a transaction with its ack or nack, so that no crash leaves a job
-    acked without its result. That transaction comes last, and has only the jobs that
-    write something. So a server that refuses writes still takes the acks and nacks of
-    the others.
+    A job's writes share a transaction with its ack or nack. Otherwise the job could be
+    acked although its result was refused, or run again with its steps deleted. That
+    transaction comes last, and has only the jobs that write something. So a server that
+    refuses writes still takes the acks and nacks of the others.
     """
 
     def __init__(self, stream: str, claims: list[Claim]) -> None:

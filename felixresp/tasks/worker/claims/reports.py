@@ -18,7 +18,9 @@ from felixresp.worker.client import Client, RedisError, is_full, is_transient
 _Unsent = list[tuple[Report, Callable[[], None]]]
 
 _LARGE = 2**18  # The most characters of reports to send in one request.
-_TRIES = 5  # Give up on a report after this many disconnects.
+# A report is given up after this many disconnects by a server that answers other
+# requests.
+_TRIES = 5
 _FIRST_PAUSE_S = 0.1
 _PAUSE_MAX_S = 5.0
 

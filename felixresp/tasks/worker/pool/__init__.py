@@ -347,8 +347,8 @@ class Pool:
 
         if culprit:
             (job,) = process.jobs.values()
-            # The process was only running the hooks of a failed job, and died too.
             if job.error:
+                # The process was only running the hooks of a failed job, and died too.
                 self._give_back(job)
             else:
                 self._isolate(culprit, first=True)
@@ -412,8 +412,8 @@ class Pool:
     async def _run_process(self, processes: list[Process], process: Process) -> None:
         """Run a process until it ends, then deal with its jobs and replace it."""
         how = await process.run()
-        # These jobs will start again, so first learn which of them are cancelled.
         if len(process.jobs) > 1 and not process.is_ending:
+            # These jobs will start again, so first learn which of them are cancelled.
             await self._listener.check_for_cancels(list(process.jobs.values()))
         self._take_over_jobs(process, how)
         if not (process.is_ending or process.is_overdue):

@@ -102,8 +102,8 @@ class Process:
         except OSError as error:
             self._close_pipe()
             return f"cannot be started: {error}"
-        # An isolated process gets no quick jobs, so it needs no pipe. The limit on
-        # descriptors decides how many can run.
+        # Only quick jobs use the pipe, and an isolated process gets none. Close it,
+        # since the limit on descriptors restricts the number of such processes.
         if self.is_isolated:
             self._close_pipe()
         reading = asyncio.create_task(self._read())

@@ -70,7 +70,7 @@ def _equals_new_connection(connection: Any, pool: Any) -> bool:
         spare_pool = pool.recreate()
         with closing(spare_pool.connect()) as proxy:
             new = proxy.dbapi_connection
-        if new is connection:  # The pool's creator always returns one connection.
+        if new is connection:  # The pool's creator reuses this connection.
             return False
 
         with closing(new):
