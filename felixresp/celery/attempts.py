@@ -18,14 +18,17 @@ from felixresp.celery.streams import Streams
 _BEGUN = b"The last attempt has begun"
 _GIVEN_BACK = b"The worker gave the task back"
 _PROCESS_DIED = b"WorkerLostError"
-_CONCURRENCY = {2: 100, 1: 10, 0: 1}  # By the attempts that are left after this one.
+# How many attempts may run together, by the number of attempts left after this one.
+_CONCURRENCY = {2: 100, 1: 10, 0: 1}
 
 
 class Attempt:
+    """The attempt that one delivery of a task stands for."""
+
     def __init__(self, number: int, limit: int) -> None:
         self.number = number
         self._limit = limit
-        self._reason = b""  # Of the last nack.
+        self._reason = b""  # The reason that the entry's last nack has stored.
         self._is_refunded = False
         self._is_noted = False
 
@@ -40,9 +43,12 @@ class Attempt:
 
     @property
     def concurrency_max(self) -> int | None:
-        """Return how many attempts like this may run together, if whole workers have
-        died in the earlier ones."""
-        # One death is routine, and a redriven task begins with attempt 2.
+        """Return how many attempts like this may run together, or None for any number.
+
+        There is a limit only if whole workers have died in the earlier attempts.
+        """
+        # Attempts up to this number have no limit. That is usually the first two: one
+        # death of a worker is routine, and a redriven task begins with attempt 2.
         unlimited = 1 if self.is_last and self._reason in (b"", _GIVEN_BACK) else 2
         if not self._limit or self.number <= unlimited:
             return None
@@ -54,12 +60,16 @@ class Attempt:
     def needs_refund(self) -> bool:
         """Tell whether to refund the attempt on receipt.
 
-        A first delivery goes without, since each would cost two more commits.
+        A first delivery is not refunded, unless it is also the last attempt: the refund
+        and the charge would add two commits to every task.
         """
         return self.is_last or self.number > 1
 
     def refund(self, streams: Streams, claim: Claim) -> None:
-        with suppress(ResponseError):  # As from an ACL. Then deliveries count.
+        """Undo the attempt that the server has counted for this delivery."""
+        # If the server refuses, as for an ACL rule, every delivery counts as an
+        # attempt.
+        with suppress(ResponseError):
             self._limit = streams.max_attempts(claim.queue)  # Operators can change it.
             if job := streams.job(claim):
                 self.number = job[b"attempts"]
@@ -68,6 +78,7 @@ class Attempt:
                 self._is_refunded = True
 
     def charge(self, streams: Streams, claim: Claim) -> None:
+        """Count the refunded attempt, or note the last one, as the task starts."""
         if self._is_refunded and self.is_last:
             self._is_noted = True
             streams.set_reason(claim, _BEGUN, attempts=self.number - 1)
@@ -75,7 +86,7 @@ class Attempt:
             streams.set_attempts(claim, self.number)
 
     def nack_options(self, mode: str) -> tuple[str | bytes | int, ...]:
-        """Return what a nack needs to leave the right count."""
+        """Return the options with which a nack leaves the right number of attempts."""
         if not self._is_refunded:
             return ()
         if mode != "SILENT":

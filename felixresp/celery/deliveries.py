@@ -24,34 +24,42 @@ from felixresp.celery.postponed import unless_shard_down
 from felixresp.celery.streams import Streams
 from felixresp.worker.client import is_full, is_transient
 
-_FRESH_S = 3.0  # No claim is lost this soon: see disconnect-grace-ms.
+# For this long after its poll, a claim needs no check: even a disconnect does not end
+# it so soon (the setting disconnect-grace-ms).
+_FRESH_S = 3.0
 
 
 @dataclass(slots=True)
 class Delivery:
-    tag: Claim  # The message's.
-    claim: Claim  # A newer one, if the task was redelivered to this worker.
+    tag: Claim  # The message's delivery tag, which is the first claim.
+    # The current claim: a newer one if the task was redelivered to this worker.
+    claim: Claim
     attempt: Attempt
     polled_at: float
-    is_submitted: bool = False  # To the pool.
+    is_submitted: bool = False  # The task was passed to Celery's pool.
     is_started: bool = False
     is_settled: bool = False
-    request: ref[Any] | None = None  # Celery's, which refers to this.
+    # Celery's Request. The reference is weak, since the Request refers to this
+    # delivery.
+    request: ref[Any] | None = None
 
 
 class Deliveries:
-    _streams: Streams  # Of the latest channel.
+    _streams: Streams  # Replaced at each reconnect, by attach().
     _timeout_s: float
 
     def __init__(self, heartbeat: Heartbeat) -> None:
-        self.is_paused: Callable[[], bool] = lambda: False  # Then nothing is fetched.
+        # While this returns True, the worker fetches no tasks. Isolation replaces it.
+        self.is_paused: Callable[[], bool] = lambda: False
         self._held: dict[tuple[str, str], Delivery] = {}  # By queue and entry ID.
         self._lock = threading.RLock()  # Never held during a request.
         self._heartbeat = heartbeat
-        self._has_failed = False  # A request has, since the last poll's reply.
+        # Whether a request has met an outage since the last poll's reply.
+        self._has_failed = False
         self._announced: dict[str, str] = {}  # The consumer's name, by queue.
 
     def attach(self, channel: Any) -> None:
+        """Use this channel from now on, at the worker's start or after a reconnect."""
         self._streams = channel.streams
         self._has_failed = False
         self._timeout_s = channel.heartbeat_timeout
@@ -64,7 +72,8 @@ class Deliveries:
     def announce(self, queues: list[str], consumer: str) -> None:
         """Tell the server that this consumer sends heartbeats.
 
-        Call this before a poll, so that a worker which freezes in it keeps nothing.
+        Call this before a poll. Otherwise a worker that freezes during the poll would
+        keep the tasks that the poll delivers.
         """
         for queue in queues:
             if self._announced.get(queue) != consumer:
@@ -79,6 +88,7 @@ class Deliveries:
             new = [entry for entry in entries if not self._adopt(entry.claim)]
             self._heartbeat.hold(*(entry.claim for entry in entries))
             deliveries = [self._add(entry, polled_at) for entry in new]
+
         for delivery in deliveries:
             if delivery.attempt.needs_refund and self._is_claimed(delivery):
                 with unless_shard_down():
@@ -86,8 +96,8 @@ class Deliveries:
         return new
 
     def _adopt(self, claim: Claim) -> bool:
-        """Give a task that is held already its newer claim. Return False for any
-        other."""
+        """If the claim's task is held already, give it this newer claim and return
+        True."""
         delivery = self._held.get((claim.queue, claim.entry_id))
         if delivery is not None:
             self._heartbeat.release(delivery.claim)
@@ -131,8 +141,10 @@ class Deliveries:
             return False
         with self._lock:
             delivery.is_started = not delivery.is_settled
+
         if delivery.is_started and self._is_connected:
-            with suppress(RedisError):  # Then this attempt is free.
+            # If the charge fails, this attempt is not counted.
+            with suppress(RedisError):
                 delivery.attempt.charge(self._streams, delivery.claim)
         return delivery.is_started
 
@@ -149,6 +161,7 @@ class Deliveries:
             return True
         if not self._is_connected:
             return False
+
         queue, entry_id, consumer = delivery.claim
         try:
             with unless_shard_down():
@@ -188,7 +201,7 @@ class Deliveries:
     ) -> None:
         """Send an ack or nack, or leave it to the heartbeat process in an outage.
 
-        Only the last command is needed, so only that is retried.
+        Only the last command settles the task, so only that one is retried.
         """
         is_sent = False
         try:
@@ -203,12 +216,14 @@ class Deliveries:
         finally:
             if not is_sent:
                 self._heartbeat.settle(claim, commands[-1], is_silent=is_silent)
+
             with self._lock:
                 again = self._held.get((claim.queue, claim.entry_id))
                 if again is None or again.claim != claim:
                     self._heartbeat.release(claim)
 
     def give_back_unstarted(self) -> None:
+        """Nack the tasks that have not started, without using up an attempt."""
         with self._lock:
             unstarted = [one for one in self._held.values() if not one.is_started]
             for delivery in unstarted:

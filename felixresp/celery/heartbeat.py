@@ -26,7 +26,9 @@ class Heartbeat:
         self._held: set[Claim] = set()
         self._process: subprocess.Popen[bytes] | None = None
         self._pipe = -1
-        self._fallback: Sender | None = None  # In this process.
+        # Sends the heartbeats from threads of this process, if no other process can
+        # run.
+        self._fallback: Sender | None = None
         self._stopped = threading.Event()
 
     def configure(
@@ -44,6 +46,7 @@ class Heartbeat:
                 self._send(self._settings)
                 return
             self._start()
+
         name = "felixresp-heartbeat"
         threading.Thread(target=self._supervise, name=name, daemon=True).start()
 
@@ -53,11 +56,13 @@ class Heartbeat:
             self._send(("expect", within_s))
 
     def hold(self, *claims: Claim) -> None:
+        """Start sending heartbeats for these claims."""
         with self._lock:
             self._held.update(claims)
             self._send(*(self._call("hold", claim) for claim in claims))
 
     def release(self, claim: Claim) -> None:
+        """Stop sending heartbeats for this claim."""
         with self._lock:
             self._held.discard(claim)
             self._send(self._call("release", claim))
@@ -68,12 +73,14 @@ class Heartbeat:
             self._send((*self._call("settle", claim), command, is_silent))
 
     def stop(self) -> None:
+        """End the heartbeat process, after a wait for its remaining acks."""
         with self._lock:
             self._stopped.set()
             process, self._process = self._process, None
             if process is not None:
                 self._write(pickle.dumps(None))
             self._close_pipe()
+
         if self._fallback is not None:
             self._fallback.flush()
         if process is not None:
@@ -93,7 +100,8 @@ class Heartbeat:
                 self._fallback.run(call)
 
     def _write(self, data: bytes) -> None:
-        with suppress(OSError):  # It has died, and its successor is told anew.
+        # If the process has died, _supervise() starts another and sends it the state.
+        with suppress(OSError):
             while data:
                 data = data[os.write(self._pipe, data) :]
 
@@ -106,7 +114,9 @@ class Heartbeat:
         self._close_pipe()
         reader, self._pipe = os.pipe()
         try:
-            pickle.dumps(self._settings)  # A credential provider may not allow it.
+            # This raises if the settings cannot be pickled, as with some credential
+            # providers.
+            pickle.dumps(self._settings)
             self._process = _spawn(reader)
         except (OSError, TypeError, AttributeError, pickle.PickleError) as error:
             self._use_threads(repr(error))
@@ -124,7 +134,8 @@ class Heartbeat:
                 status = self._process.poll() if self._process else None
                 if status is None:
                     continue
-                if status <= 0:  # A signal.
+                # A signal has killed it, or it has ended without an error.
+                if status <= 0:
                     self._start()
                 else:
                     self._use_threads(f"exit status {status}")
@@ -141,7 +152,8 @@ class Heartbeat:
 
 
 def _spawn(stdin: int) -> subprocess.Popen[bytes]:
-    if getattr(sys, "frozen", False):  # It would start the application again.
+    # In a frozen application, sys.executable would start the application again.
+    if getattr(sys, "frozen", False):
         msg = "a frozen application has no interpreter"
         raise OSError(msg)
     return subprocess.Popen(

@@ -27,13 +27,14 @@ from felixresp.worker.client import is_transient
 Command = tuple[str | bytes | int, ...]
 
 FLUSH_S = 60  # How long acks are retried after the worker has ended.
-_GIVE_BACK_S = 2  # And silent nacks, whose claims would expire anyway.
+_GIVE_BACK_S = 2  # The same for silent nacks, whose claims would expire anyway.
 RETRY_S = 0.25
 _INTERVAL_S = 1.0
 _LINGER_S = 10  # A connection without claims stays open for the next ones.
-_SETTLE_MAX = 100  # Between two heartbeats.
+_SETTLE_MAX = 100  # The most acks and nacks that are sent between two heartbeats.
 _NO_ENTRY = f"{2**63}-0"
-# A silent primary must be left well within the 15 s that its successor waits.
+# The heartbeats must give up on a silent primary well within the 15 s for which a new
+# primary waits for them.
 _TIMEOUTS: dict[str, Any] = {"socket_timeout": 5, "socket_connect_timeout": 2}
 
 
@@ -73,7 +74,8 @@ class Sender:
         self._hung_at = self._ended_at = math.inf
 
     def serve(self, calls: IO[bytes]) -> None:
-        with calls, suppress(EOFError, pickle.UnpicklingError):  # The worker has died.
+        # These errors mean that the worker has died.
+        with calls, suppress(EOFError, pickle.UnpicklingError):
             while call := pickle.load(calls):
                 self.run(call)
         self.flush()
@@ -108,11 +110,13 @@ class Sender:
         queue.wakeup.set()
 
     def flush(self) -> None:
+        """Note that the worker has ended, and wait for its remaining acks and nacks."""
         self._ended_at = min(self._ended_at, time.monotonic())
         while not all(map(self._is_over, list(self._queues.values()))):
             time.sleep(0.01)
 
     def _is_over(self, queue: _Queue) -> bool:
+        """Tell whether the worker has ended, and these acks are sent or overdue."""
         waits_s = [
             _GIVE_BACK_S if one.is_silent else FLUSH_S for one in queue.unsettled.copy()
         ]
@@ -126,12 +130,14 @@ class Sender:
         return queue
 
     def _keep(self, queue: _Queue) -> None:
+        """Send one queue's heartbeats and acks, until it is idle or the worker ends."""
         pause_s = interval_s = min(_INTERVAL_S, self._timeout_s / 4)
         used_at = time.monotonic()
         while not self._is_over(queue):
             queue.wakeup.wait(pause_s)
             queue.wakeup.clear()
             now = time.monotonic()
+
             with self._lock:
                 oldest = now - self._hold_max_s
                 ids = [id_ for id_, at in queue.held_since.items() if at > oldest]
@@ -141,6 +147,7 @@ class Sender:
                 elif now > used_at + _LINGER_S:
                     del self._queues[queue.key, queue.consumer]
                     break
+
             if ids and not self._is_worker_frozen():
                 pause_s = interval_s if queue.send(ids, self._timeout_s) else RETRY_S
         queue.disconnect()
@@ -148,7 +155,7 @@ class Sender:
     def _is_worker_frozen(self) -> bool:
         """Tell whether the worker hangs or has had SIGSTOP.
 
-        A frozen container or machine stops us too.
+        A frozen container or machine needs no check, since it stops this process too.
         """
         if time.monotonic() > self._hung_at:
             return True
@@ -187,6 +194,7 @@ class _Queue:
             self.disconnect()
             self._servers.rotate(-1)
             return False
+
         if self.unsettled:
             self.wakeup.set()
         return True
@@ -194,8 +202,9 @@ class _Queue:
     def _heartbeat(self, ids: list[str], timeout_s: float) -> None:
         reply = self._call(heartbeat_command(self.key, self.consumer, timeout_s, *ids))
         if isinstance(reply, Exception):
-            # As from an ACL or a server of 0.4.0. After a read that finds nothing, the
-            # claims follow this connection.
+            # XEXTEND was refused, as by an ACL rule or a server of 0.4.0. So send a
+            # read that finds nothing, after which the consumer's claims last as long as
+            # this connection.
             self._call(
                 (
                     "XREADGROUP",
@@ -216,6 +225,7 @@ class _Queue:
         if self._connection is None:
             pool = redis.ConnectionPool(**self._servers[0] | _TIMEOUTS)
             self._connection = pool.make_connection()
+
         self._connection.send_command(*command, check_health=False)
         try:
             return self._connection.read_response()
@@ -231,17 +241,20 @@ class _Queue:
 
 
 def main() -> None:
-    # They may go to the whole process group, and a draining worker needs heartbeats.
+    # Ignore these signals: they may be sent to the whole process group, and a worker
+    # that is finishing its tasks still needs heartbeats.
     for name in ("SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_IGN)
+
     worker_pid = os.getppid()
     sender = Sender(worker_pid)
 
     def end_with_worker() -> None:
         """Exit once the worker has ended.
 
-        A process that it has forked may keep the pipe open.
+        The end of the input does not always show that: a process that the worker has
+        forked may keep the pipe open.
         """
         while os.getppid() == worker_pid:
             time.sleep(RETRY_S)

@@ -17,7 +17,8 @@ from celery.worker import state
 
 from felixresp.celery.deliveries import Deliveries, Delivery
 
-# After this, last attempts only keep apart from one another.
+# The longest pause. After it the worker takes other tasks again, and last attempts are
+# only kept apart from one another.
 _PAUSE_MAX_S = 120
 _SAME_PAUSE_S = 1  # A last attempt that follows another so soon shares its pause.
 _CHECK_S = 0.05
@@ -28,30 +29,38 @@ class Isolation:
 
     def __init__(self, consumer: Any, deliveries: Deliveries) -> None:
         self._submit = consumer.on_task_request
-        self._buckets = consumer.task_buckets  # Of Celery's rate limits, by task.
+        self._buckets = consumer.task_buckets  # Celery's rate limits, by task name.
         self._timer = consumer.timer
         self._deliveries = deliveries
-        # Both by Attempt.concurrency_max.
+
+        # The keys of both dicts are Attempt.concurrency_max, so 1 stands for last
+        # attempts.
         self._waiting: dict[int | None, deque[Any]] = defaultdict(deque)
         self._running: dict[int, list[Delivery]] = defaultdict(list)
+
         self._pause_until = 0.0
-        self._last_attempt_at = -math.inf  # When the worker last had one.
-        self._check: Any = None  # The timer's entry.
+        self._last_attempt_at = -math.inf  # When a last attempt last waited or ran.
+        # The timer of the next call of _advance(), if one is set.
+        self._check: Any = None
         deliveries.is_paused = self._is_paused
 
     def submit(self, request: Any) -> None:
+        """Pass a task to the pool, or keep it waiting until it may run."""
         delivery = getattr(request, "delivery", None)
-        if _is_given_back(request):  # On its way here.
+        if _is_given_back(request):  # The task was nacked on its way here.
             state.task_ready(request)
             return
+
         limit = delivery.attempt.concurrency_max if delivery else None
         if limit is None and not self._is_paused():
             self._run(request)
             return
+
         if limit == 1 and not self._has_last_attempts():
             now = time.monotonic()
             if now > self._last_attempt_at + _SAME_PAUSE_S:
                 self._pause_until = now + _PAUSE_MAX_S
+
         self._waiting[limit].append(request)
         if self._check is None:
             self._check = self._timer.call_after(_CHECK_S, self._advance)
@@ -83,10 +92,12 @@ class Isolation:
         return limit == 1 and not is_busy
 
     def _advance(self) -> None:
+        """Start the waiting tasks that may run now, and schedule the next check."""
         had_last_attempts = self._has_last_attempts()
         try:
             if self._is_paused():
                 self._give_back_others()
+
             for limit, requests in list(self._waiting.items()):
                 while requests and self._may_run(limit):
                     request = requests.popleft()
@@ -107,9 +118,11 @@ class Isolation:
         for request in self._deliveries.unstarted_requests():
             if request.delivery is not kept:
                 request.give_back()
+
         for limit, requests in list(self._waiting.items()):
             self._waiting[limit] = deque(filterfalse(_is_given_back, requests))
-        for bucket in filter(None, self._buckets.values()):  # Each would use a token.
+        # A nacked task that stayed in a rate limit's bucket would use up a token.
+        for bucket in filter(None, self._buckets.values()):
             bucket.contents = deque(
                 (request, tokens)
                 for request, tokens in bucket.contents

@@ -16,7 +16,9 @@ import kombu
 from kombu.transport.redis import Channel
 
 TESTED = "5.6", "5.7"  # As in setup.cfg.
-_METHODS = {  # With their named parameters.
+# The methods of kombu's Channel that transport.py overrides, with their named
+# parameters.
+_METHODS = {
     "_brpop_read": "",
     "_brpop_start": "timeout",
     "_connparams": "asynchronous",
@@ -35,11 +37,12 @@ _ATTRIBUTES = "_closing _fanout_queues _get_message_priority _in_poll _queue_cyc
 def check_kombu() -> None:
     """Raise ImportError if kombu has changed, and warn if it is not tested.
 
-    A method that kombu no longer calls would lose tasks.
+    If kombu no longer called a method that transport.py overrides, tasks would be lost.
     """
     known = {*dir(Channel), *Channel.__init__.__code__.co_names}
     changed = [name for name in _ATTRIBUTES.split() if name not in known]
     changed += [name for name in _METHODS if _parameters(name) != _METHODS[name]]
+
     remedy = f"install a release that is tested: pip install 'kombu=={TESTED[-1]}.*'"
     if changed:
         msg = (
@@ -53,24 +56,29 @@ def check_kombu() -> None:
 
 
 def check_prefork(pool: Any) -> bool:
-    """Tell whether a running prefork pool has the private parts that pools.py uses,
-    and warn if not.
+    """Tell whether a running prefork pool has the private parts that pools.py uses, and
+    warn if not.
 
-    That is no error: without the workaround a task may run twice, but none is lost.
+    A missing part is no error: without the workaround a task may run twice, but none is
+    lost.
     """
     inner = getattr(pool, "_pool", None)
-    setters = (  # Each with the names that it has, or gives to jobs and processes.
+    # Each object or class, with the attributes that it must have, or that its methods
+    # must set on jobs and processes.
+    setters = (
         (inner, "_active_writers _busy_workers _cache _flush_writer _write_to _writer"),
         (billiard.pool.ApplyResult, "_accept_callback"),
         (billiard.pool.Worker, "inqW_fd"),
         (billiard.process.BaseProcess, "_is_alive"),
     )
+
     changed: list[str] = []
     if inner is None:
         changed.append("_pool")
     else:
         for setter, names in setters:
             changed += sorted(set(names.split()) - _defined_by(setter))
+
     if changed:
         msg = (
             f"the prefork pool of Celery {celery.__version__} with billiard"

@@ -31,13 +31,16 @@ _BACKEND_DEFAULTS = {
 
 
 def wait_out_outages(app: Any) -> None:
-    if not app.conf.result_backend_always_retry:  # Else its own limits hold.
+    """Make the app's result backend and its publishes retry during an outage."""
+    # An application that retries already keeps its own limits.
+    if not app.conf.result_backend_always_retry:
         add_defaults(app, _BACKEND_DEFAULTS)
+
     amqp = app.amqp
     retries = app.conf.task_publish_retry
     if isinstance(getattr_static(amqp, "send_task_message"), cached_property):
-        # Not yet: in Celery 5.6, making the sender adds the default queue to those
-        # that a starting worker consumes.
+        # Wrap the sender only when Celery creates it. In Celery 5.6, creating it now
+        # would add the default queue to those that the starting worker consumes.
         create = amqp._create_task_sender
         amqp._create_task_sender = lambda: _waiting(create(), retries)
     else:
@@ -45,11 +48,15 @@ def wait_out_outages(app: Any) -> None:
 
 
 def _waiting(send: Callable[..., Any], retries: bool) -> Callable[..., Any]:
+    """Wrap Celery's ``send_task_message``, so that it retries for up to a minute."""
+
     def send_with_retries(producer: Any, *args: Any, **options: Any) -> Any:
         connection = producer.connection
         is_ours = connection.transport.driver_name == "felixresp"
         if not (is_ours and options.get("retry", retries)):
             return send(producer, *args, **options)
+
+        # All tries share one ID, so that the server adds the task only once.
         options[RESEND_ID] = uuid4().hex
         deadline = time.monotonic() + _WAIT_MAX_S
         while True:

@@ -20,7 +20,8 @@ from celery.worker import state
 
 from felixresp.celery.kombu_check import check_prefork
 
-_consumers: WeakSet[Any] = WeakSet()  # Of the workers in this process.
+# Celery's consumer of each worker in this process.
+_consumers: WeakSet[Any] = WeakSet()
 
 
 def patch_pool(sender: Any, **_: object) -> None:
@@ -28,15 +29,17 @@ def patch_pool(sender: Any, **_: object) -> None:
     _consumers.add(sender)
     pool = sender.pool
     hub = sender.hub
+
     if pool.is_green or isinstance(pool, thread.TaskPool | solo.TaskPool):
         _report_escaped_errors(pool)
+
     if hub is None:
         return
     if isinstance(pool, prefork.TaskPool):
         if check_prefork(pool):
             _keep_running_tasks(pool)
     elif isinstance(pool, thread.TaskPool):
-        # Celery 5.6 would run all prefetched tasks first.
+        # At a shutdown, Celery 5.6 would first run all prefetched tasks.
         pool.executor.shutdown = partial(pool.executor.shutdown, cancel_futures=True)
         if not hasattr(hub, "_waker"):
             _add_wakeup(hub)
@@ -48,8 +51,11 @@ def is_told_to_stop() -> bool:
 
 
 def is_shutting_down(channel: object) -> bool:
-    """Tell whether the channel feeds a worker that was told to stop. The solo and
-    gevent pools block in the middle of a batch, where Celery does not check."""
+    """Tell whether the channel feeds a worker that was told to stop.
+
+    The solo and gevent pools block in the middle of a batch of tasks, where Celery does
+    not check for a shutdown.
+    """
     if not is_told_to_stop():
         return False
     return any(getattr(c.task_consumer, "channel", None) is channel for c in _consumers)
@@ -105,14 +111,22 @@ def _keep_running_tasks(pool: Any) -> None:
     def flush_unsent() -> None:
         jobs = dict(inner._cache)
         sent = {number: job for number, job in jobs.items() if job._write_to}
-        for job in sent.values():  # A process would wait for the rest of a large one.
+        # Finish each partial write, or a process would wait for the rest of a large
+        # job.
+        for job in sent.values():
             if (writer := job._writer()) in inner._active_writers:
                 inner._flush_writer(job._write_to, writer)
+
         flush()
+
+        # flush() has forgotten the running jobs, so put them back.
         for number, job in sent.items():
             if job._write_to._is_alive() and not job.ready():
                 inner._cache[number] = job
                 inner._busy_workers.add(job._write_to.inqW_fd)
+
+        # The pool will report no end of the other unfinished jobs, so tell their
+        # requests.
         for number, job in jobs.items():
             if not (job.ready() or (number in sent and number in inner._cache)):
                 with suppress(AttributeError):  # Not every job is a task.

@@ -36,14 +36,14 @@ def unless_shard_down() -> Iterator[None]:
 
 
 class Postponed:
-    """Steps that are safe to repeat, each of one queue."""
+    """The steps that wait for their queue's shard. Each must be safe to repeat."""
 
     def __init__(self) -> None:
         self._steps: dict[tuple[str, Hashable], Callable[[], object]] = {}
         self._retry_at = 0.0
 
     def run(self, queue: str, name: Hashable, step: Callable[[], object]) -> bool:
-        """Run it now or later; return whether it is done."""
+        """Run the step now, or keep it for ``retry``. Return whether it has run."""
         if not self.has(queue, name):
             with unless_shard_down():
                 step()

@@ -23,6 +23,7 @@ from felixresp.celery.pools import (
 )
 from felixresp.worker.failures import Failure, reason_of
 
+# With these lines, a traceback shows that one exception led to another.
 _CONTEXT = "During handling of the above exception", "The above exception was the"
 
 
@@ -39,6 +40,7 @@ def request_class(base: Any) -> Any:
 
 class _Request(request.Request):
     delivery: Delivery | None = None
+    # The exception that keeps the task from starting, if it waits inside the pool.
     _abort: type[BaseException] | None = None
     _timed_out = False
     _is_requeued = False
@@ -62,13 +64,15 @@ class _Request(request.Request):
         execute_using_pool = cls.execute_using_pool
 
         def on_end(self: _Request, outcome: Any, **kwargs: Any) -> Any:
-            # Threads and greenlets pass a task's BaseException, such as SystemExit.
+            # The thread and green pools report a task's BaseException, such as
+            # SystemExit, as its outcome.
             if isinstance(outcome, ExceptionInfo):
                 return self.on_failure(outcome)
             return on_success(self, outcome, **kwargs)
 
         def execute(self: _Request, pool: Any, **kwargs: Any) -> Any:
             self._abort = abort_of(pool)
+            # A task that waits inside the pool is started later, by on_accepted().
             if self._abort or self._start():
                 return execute_using_pool(self, pool, **kwargs)
             free_slot(pool)
@@ -100,7 +104,8 @@ class _Request(request.Request):
         """Return the task to its queue, unless it has started or ended."""
         if not self.acknowledged and self._deliveries.withdraw(self.delivery):
             state.task_ready(self)
-            # At once: the next task may block the event loop, or kill the worker.
+            # Send the nack at once, not through the event loop: the next task may block
+            # that loop, or kill the worker.
             self.on_reject = self.message.reject_log_error
             self.reject(requeue=True)
 
@@ -120,6 +125,7 @@ class _Request(request.Request):
             error = error.exc
         if not _is_failure(error, exc_info.traceback):
             return self._settling(super().on_failure, exc_info, *args, **kwargs)
+
         cause = error.exc if isinstance(error, Retry) else None
         self._explain(error if cause is None else cause, exc_info.traceback)
         outcome = self._settling(super().on_failure, exc_info, *args, **kwargs)
@@ -141,14 +147,18 @@ class _Request(request.Request):
 
         Celery expects a redelivery, but the server makes it a dead letter.
         """
-        if not isinstance(error, Exception):  # The caller's get() raises it.
+        # The caller's get() would raise the stored error, which must not be a
+        # SystemExit or the like.
+        if not isinstance(error, Exception):
             error = WorkerLostError(repr(error))
+
         task = self.task
         context = self._context
         traceback = exc_info.traceback
         task.backend.mark_as_failure(
             self.id, error, request=context, store_result=self.store_errors
         )
+
         call = {"task_id": self.id, "args": self.args, "kwargs": self.kwargs}
         task.request_stack.push(context)
         try:
@@ -157,13 +167,14 @@ class _Request(request.Request):
             )
         finally:
             task.request_stack.pop()
+
         self.send_event("task-failed", exception=repr(error), traceback=traceback)
 
     def _settling(self, handler: Any, /, *args: Any, **kwargs: Any) -> Any:
         """Call one of Celery's handlers, and reject the task if that raises.
 
-        Celery tells the backend first. If that fails, the task would keep its claim and
-        its slot for as long as the worker lives.
+        Celery tells the result backend before it acks or rejects. If the backend fails,
+        the task would keep its claim and its slot for as long as the worker lives.
         """
         try:
             return handler(*args, **kwargs)
@@ -179,24 +190,29 @@ class _Request(request.Request):
         self.message.failure = reason_of(Failure(error).summary, traceback or "")
 
     def cancel(self, pool: Any, *args: Any, **kwargs: Any) -> None:
-        if pool.is_green:  # It would report the killed task as a success.
+        # A green pool would report the killed task as a success, and ack it.
+        if pool.is_green:
             self.acknowledged = True
         try:
-            with suppress(NotImplementedError):  # threads and solo: the task goes on.
+            # The threads and solo pools cannot cancel a task, so there it goes on.
+            with suppress(NotImplementedError):
                 super().cancel(pool, *args, **kwargs)
-        finally:  # Telling the backend may fail.
+        finally:  # cancel() also tells the result backend, which may fail.
             if self not in state.active_requests:
                 self.on_dropped()
 
     def acknowledge(self) -> Any:
-        if is_told_to_stop():  # The event loop would send it after the last task.
+        # During a shutdown, ack at once: the event loop would do so only after the last
+        # task.
+        if is_told_to_stop():
             self._on_ack = self.message.ack_log_error
         return super().acknowledge()
 
     def reject(self, requeue: bool = False) -> Any:
         if is_told_to_stop():
             self.on_reject = self.message.reject_log_error
-        # Celery would run it again, though it has told the backend that it failed.
+        # Celery would requeue a task that has timed out, though it has told the result
+        # backend that the task failed.
         if self._timed_out:
             requeue = False
         self._is_requeued = requeue and not self.acknowledged
@@ -204,8 +220,11 @@ class _Request(request.Request):
 
 
 def _is_failure(error: BaseException, traceback: str | None) -> bool:
+    """Tell whether the task has failed, rather than asked to wait or be ignored."""
     if isinstance(error, Retry):
-        # An exception's context leaves the pool's process only as text.
+        # A retry counts as a failure if it was raised while handling an exception. Only
+        # the traceback's text shows that, since __context__ does not leave the pool's
+        # process.
         is_in_handler = any(line in (traceback or "") for line in _CONTEXT)
         return error.exc is not None or is_in_handler
     if isinstance(error, Reject):

@@ -17,8 +17,10 @@ _log = logging.getLogger("felixresp.celery")
 
 
 def watch_server(sender: Any, **_: object) -> None:
-    """Start the checks, on the signal worker_ready. They have a thread, so that a shard
-    which does not answer holds up no task."""
+    """Start the checks, on the signal worker_ready.
+
+    They run in a thread, so that a shard which does not answer holds up no task.
+    """
     pool = sender.connection.default_channel.pool
     name = "felixresp-shortages"
     threading.Thread(target=_watch, args=(pool,), name=name, daemon=True).start()

@@ -34,24 +34,28 @@ _SETTINGS = {
     "claims-follow": "connection",
     "follow-max-ms": CELERY_FOLLOW_MAX_MS,
     "disconnect-grace-ms": 5000,
-    "visibility-timeout-ms": 5000,  # Without a heartbeat, after a restart.
+    # This applies after a restart, until a heartbeat arrives.
+    "visibility-timeout-ms": 5000,
     "learn-visibility": "no",
     "max-attempts": 5,
     "max-in-flight": CELERY_IN_FLIGHT_MAX,  # The workers' prefetch is the limit.
 }
-_TASK_SETTINGS = {"durable-claims": "yes"}  # Not for queues of replies.
-_NEVER_IDLE_MS = 10**12  # CLAIM is there only for the delivery counts.
+_TASK_SETTINGS = {"durable-claims": "yes"}  # Queues of replies do not get these.
+# An idle time that no entry reaches. XREADGROUP gets the option CLAIM only so that its
+# reply has the delivery counts.
+_NEVER_IDLE_MS = 10**12
 _PAGE = 1000
 _MISSING = "NOGROUP", "no such key", "UNBLOCKED", "The XGROUP subcommand requires"
 _PROGRAM = os.urandom(8).hex()
-_pack: Any = pack_command  # Its stub takes only tuples of one word.
+# Typed as Any, since hiredis's stub allows only tuples of one word.
+_pack: Any = pack_command
 
 
 class Streams:
     """A channel's requests to the server.
 
-    Threads and greenlets take turns on one connection. redis-py's client and pool would
-    be an eighth of an enqueue's CPU time.
+    Threads and greenlets take turns on one connection. Using redis-py's client and pool
+    instead would take an eighth of an enqueue's CPU time.
     """
 
     def __init__(
@@ -62,7 +66,8 @@ class Streams:
         self._prefix = prefix
         self._settings = group_settings_of(settings)
         self._lock = threading.RLock()
-        self._unsettled: deque[Command] = deque()  # At most one for each claim.
+        # The acks and nacks that are not sent yet: at most one for each claim.
+        self._unsettled: deque[Command] = deque()
         self._consumer = consumer_name()
         self.expiry_ms: dict[str, int | None] = {}  # By declared queue.
         self.is_closed = False
@@ -117,8 +122,10 @@ class Streams:
                 raise reply
 
     def set_up(self, queue: str, *, update: bool = False) -> None:
-        """Create the queue, or with ``update`` also store its settings anew. Raises
-        ValueError if the name is taken or a setting is bad."""
+        """Create the queue, or with ``update`` also store its settings anew.
+
+        Raises ValueError if the name is taken or a setting is bad.
+        """
         key = self._prefix + queue
         if found := self._ask(queue, "XCFGGET", key):
             if _map(found)[b"unique-field"] == b"unique":
@@ -131,6 +138,7 @@ class Streams:
                 return
         elif self._has_priority_lists(key):
             raise _list_in_the_way(queue)
+
         expiry_ms = self.expiry_ms.get(queue)
         stream = "XCFGSET", key, "DUE-FIELD", "run_after", "RETENTION", "QUEUE"
         try:
@@ -153,9 +161,14 @@ class Streams:
         return False
 
     def _checked_settings(self, key: str) -> dict[str, object]:
-        """Try them on a stream that nobody sees, since a transaction undoes nothing."""
+        """Return the group's settings for a queue of tasks, or raise ValueError.
+
+        The user's settings are first tried on a temporary stream, since a transaction
+        on the real queue would not be undone if one of them were refused.
+        """
         if not self._settings:
             return {**_TASK_SETTINGS}
+
         settings = _TASK_SETTINGS | self._settings
         trial = side_key(key, "defaults")
         try:
@@ -168,6 +181,7 @@ class Streams:
         return settings
 
     def _expire(self, queue: str) -> Command:
+        """Return the command that restarts the queue's expiry, or removes it."""
         key = self._prefix + queue
         expiry_ms = self.expiry_ms.get(queue)
         return ("PEXPIRE", key, expiry_ms) if expiry_ms else ("PERSIST", key)
@@ -202,7 +216,7 @@ class Streams:
             queue = key.decode().removeprefix(self._prefix)
             for entry_id, words, idle_ms, deliveries in entries:
                 claim = Claim(queue, entry_id.decode(), consumer)
-                # Both are 0 only for a new entry.
+                # The idle time and the count are both 0 only for a new entry.
                 found += [Entry(claim, words, deliveries, bool(idle_ms or deliveries))]
         return found
 
@@ -252,8 +266,9 @@ class Streams:
     def ack_commands(self, claim: Claim, failure: str | bytes = "") -> list[Command]:
         """Return the commands that acknowledge an entry.
 
-        They go by ID alone: the work is done even if the claim was lost. A nack before
-        the ack counts a failure that Celery has dealt with, as by a retry.
+        The ack names no consumer, since the work is done even if the claim was lost. If
+        the task failed and Celery has dealt with that, as by a retry, a nack comes
+        first, so that the server counts the failure.
         """
         ack = "XACK", self._prefix + claim.queue, GROUP, claim.entry_id
         if not failure:
@@ -285,8 +300,11 @@ class Streams:
         self.settle(self.nack_command(claim, mode, reason))
 
     def settle(self, *commands: Command) -> None:
-        """Send these, after any that failed earlier. A lost one would leave its task
-        claimed for as long as the consumer stays connected."""
+        """Send these acks or nacks, after any that failed earlier.
+
+        Each is kept until it is sent: a lost one would leave its task claimed for as
+        long as the consumer stays connected.
+        """
         with self._lock:
             self._unsettled += commands
             while self._unsettled:
@@ -301,9 +319,12 @@ class Streams:
         return int(_map(group)[b"lag"]) if group else 0
 
     def purge(self, queue: str) -> int:
+        """Delete the queue's scheduled and waiting tasks, and return their number."""
         key = self._prefix + queue
         count = 0
-        for state in ("SCHEDULED", "WAITING"):  # In the order that tasks move.
+        # Scheduled tasks go first: in the other order, one that came due between the
+        # two scans would be missed.
+        for state in ("SCHEDULED", "WAITING"):
             cursor = b"0"
             while page := self._ask(
                 queue, "XJOB", "SCAN", key, GROUP, state, cursor, "COUNT", _PAGE

@@ -36,7 +36,8 @@ from felixresp.worker.client import is_full
 
 _POLL_COUNT_MAX = 100
 _PAUSED_WAIT_S = 0.05
-_PUBLISH_WAIT_S = 30.0  # For a shard that is down, as for a silent server.
+# How long a publish waits for a shard that is down: as long as for a silent server.
+_PUBLISH_WAIT_S = 30.0
 _PUBLISH_PAUSE_S = 0.25
 _UNDECLARED_REPLIES_MS = 86_400_000  # Celery's default for result_expires.
 _LIST_OPTIONS = "ack_emulation", "priority_steps"
@@ -51,7 +52,7 @@ class QoS(virtual.QoS):
     def ack(self, delivery_tag: Claim | str) -> None:
         failure = getattr(self._delivered.get(delivery_tag), "failure", "")
         super().ack(delivery_tag)
-        if isinstance(delivery_tag, Claim):  # A fanout message has none.
+        if isinstance(delivery_tag, Claim):  # A fanout message has no claim.
             self.channel.ack_claim(delivery_tag, failure)
 
     def reject(self, delivery_tag: Claim | str, requeue: bool = False) -> None:
@@ -59,7 +60,9 @@ class QoS(virtual.QoS):
         super().ack(delivery_tag)
         if not isinstance(delivery_tag, Claim):
             return
-        if requeue:  # Without a failure it is no attempt: rpc:// does so at each look.
+        # Without a failure, a requeue uses no attempt: the result backend rpc://
+        # requeues a message each time it looks at it.
+        if requeue:
             mode = "FAIL" if failure else "SILENT"
             self.channel.nack_claim(delivery_tag, mode, failure)
         else:
@@ -68,7 +71,7 @@ class QoS(virtual.QoS):
     def restore_unacked(self) -> list[Any]:
         """Give back the messages that are not acknowledged.
 
-        What cannot be given back now returns once the connection has closed.
+        If the server is unreachable, it redelivers them once the connection has closed.
         """
         self._flush()
         with suppress(*self.channel.connection_errors):
@@ -82,7 +85,7 @@ class Channel(redis.Channel):
     QoS = QoS
     connection_class = connections.Connection
     connection_class_ssl = connections.SSLConnection
-    deliveries: Deliveries | None = None  # Only a worker's channel has them.
+    deliveries: Deliveries | None = None  # Set only on a worker's channel.
     group_settings: Mapping[str, object] = {}
     heartbeat_timeout: float = 30
     from_transport_options = (
@@ -90,7 +93,8 @@ class Channel(redis.Channel):
         "group_settings",
         "heartbeat_timeout",
     )
-    # kombu writes several of these keys in one transaction: with shards, in one slot.
+    # kombu writes several of these keys in one transaction, so the hash tag puts them
+    # all in one slot.
     keyprefix_queue = "_kombu.binding.{felixresp}.%s"
     keyprefix_binding_permanent = "_kombu.binding_permanent.{felixresp}.%s"
     priority_steps = (0,)
@@ -102,6 +106,7 @@ class Channel(redis.Channel):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._postponed = Postponed()
         super().__init__(*args, **kwargs)
+
         if not isinstance(self.group_settings, Mapping):
             msg = 'group_settings must be a dict, such as {"rate": "100 1000"}'
             raise TypeError(msg)
@@ -109,6 +114,7 @@ class Channel(redis.Channel):
         if not (isinstance(timeout, int | float) and 0.1 <= timeout <= 43_200):
             msg = "heartbeat_timeout must be a number of seconds, from 0.1 to 43200"
             raise ValueError(msg)
+
         self.streams = Streams(self.pool, self.global_keyprefix, self.group_settings)
         self._no_ack: dict[str, bool] = {}  # By queue.
         self._poll_socket = None
@@ -167,7 +173,9 @@ class Channel(redis.Channel):
     ) -> Any:
         send = super().basic_publish
 
-        def publish() -> Any:  # With a copy, since kombu encodes the body in place.
+        # Send a copy, since kombu encodes the body in place and the publish may be
+        # retried.
+        def publish() -> Any:
             return send({**message}, exchange, routing_key, **kwargs)
 
         is_routed = bool(exchange) and self.typeof(exchange).type != "fanout"
@@ -175,8 +183,11 @@ class Channel(redis.Channel):
         is_control_reply = is_routed and exchange.endswith(".pidbox")
         wait_s = min(self.socket_timeout or _PUBLISH_WAIT_S, _PUBLISH_WAIT_S)
         give_up_at = time.monotonic() + wait_s
+
         while True:
-            self._postponed.retry(at_once=is_routed)  # Routing needs the bindings.
+            # Routing needs the postponed bindings, so a routed message retries them at
+            # once.
+            self._postponed.retry(at_once=is_routed)
             if time.monotonic() >= give_up_at and not is_control_reply:
                 return publish()
             with unless_shard_down():
@@ -188,9 +199,11 @@ class Channel(redis.Channel):
     def _new_queue(self, queue: str, auto_delete: bool = False, **kwargs: Any) -> None:
         """Note a queue and its expiry.
 
-        Whether it needs a stream shows later: a fanout queue does not.
+        Its stream is created later, when it is bound or used, since a fanout queue
+        needs none.
         """
-        # With the arguments, kombu would run Lua, which needs a password.
+        # Leave out the queue's arguments: with them kombu would run Lua, which needs a
+        # password.
         super()._new_queue(queue, auto_delete=auto_delete)
         expiry_ms = (kwargs.get("arguments") or {}).get("x-expires")
         self.streams.expiry_ms[queue] = expiry_ms if auto_delete else None
@@ -213,7 +226,8 @@ class Channel(redis.Channel):
                 raise
 
     def _put(self, queue: str, message: Message, **_: Any) -> None:
-        # kombu's retry of a publish keeps the properties, but not the delivery tag.
+        # The first try's delivery tag identifies all tries. It is kept as a property,
+        # since kombu's retry of a publish keeps the properties, but makes a new tag.
         properties = message["properties"]
         resend_id = properties.setdefault(RESEND_ID, properties["delivery_tag"])
         words = words_of(message, self._get_message_priority(message))
@@ -224,7 +238,8 @@ class Channel(redis.Channel):
         """Create a missing queue, with an expiry if it is an undeclared one for
         replies.
 
-        A reply must not leave a stream for good if its receiver is gone.
+        Without the expiry, a reply whose receiver has gone would leave a stream for
+        ever.
         """
         if is_task or queue in self.streams.expiry_ms:
             self.streams.set_up(queue)
@@ -257,33 +272,41 @@ class Channel(redis.Channel):
         return self._postponed.run(queue, "poll", partial(self._prepare_poll, queue))
 
     def _brpop_start(self, timeout: float | None = None) -> None:
+        """Send the blocking read that takes the place of kombu's BRPOP."""
         if not (queues := self._queue_cycle.consume(len(self.active_queues))):
             return
         self.streams.settle()
         self._postponed.retry()
         if self.is_paused:
             return
+
         connection = self.client.connection
         if connection._sock is not self._poll_socket:
             self._poll_socket = connection._sock
             self._consumer = consumer_name()
         if not (queues := list(filter(self._may_poll, queues))):
             return
+
         count = min(self.qos.can_consume_max_estimate() or 1, _POLL_COUNT_MAX)
-        if "can_consume" in vars(self.qos):  # worker_disable_prefetch has replaced it.
+        # Celery's setting worker_disable_prefetch replaces this method.
+        if "can_consume" in vars(self.qos):
             count = 1
         block_ms = int((timeout or self.brpop_timeout or 1) * 1000)
         command = self.streams.read_command(
             queues, self._consumer, count, "BLOCK", block_ms
         )
+
         self._in_poll = connection
         self._polled_at = time.monotonic()
-        # A health check could reconnect, under the old name and unseen by the poller.
+        # No health check: it could reconnect, and the new connection would use the old
+        # consumer name and be unknown to kombu's poller.
         connection.send_command(*command, check_health=False)
-        # Not earlier: a task may take the GIL first, and kombu drops an overdue read.
+        # Take the time after the send: a task may hold the GIL for long before that,
+        # and kombu drops a read that seems overdue.
         self._brpop_sent_at = time.monotonic()
 
     def _brpop_read(self, **_: Any) -> bool:
+        """Read the reply of the blocking read, and deliver its tasks to Celery."""
         try:
             reply = self.client.connection.read_response()
         except ResponseError as error:
@@ -294,17 +317,20 @@ class Channel(redis.Channel):
             reply = None
         finally:
             self._in_poll = None
+
         entries = self.streams.entries(reply, self._consumer)
         if self.deliveries:
             entries = self.deliveries.receive(entries, self._polled_at)
         if not entries:
             raise Empty
+
         self.delivered_at = time.monotonic()
         self._queue_cycle.rotate(entries[0].claim.queue)
+
         try:
             while entries:
                 self._hand_over(entries.pop(0))
-        finally:  # A callback may raise.
+        finally:  # If a callback has raised, nack the entries that it has not seen.
             for entry in entries:
                 self.nack_claim(entry.claim, "SILENT")
         return True
@@ -361,7 +387,8 @@ class Channel(redis.Channel):
         try:
             super().close()
         finally:
-            self.streams.close()  # kombu gives tasks back after it disconnects.
+            # Close the streams last: kombu gives tasks back after it has disconnected.
+            self.streams.close()
 
 
 def _address_of(url: str) -> dict[str, Any]:
@@ -383,8 +410,8 @@ class Transport(redis.Transport):
     def drain_events(self, connection: Any, timeout: float | None = None) -> Any:
         """Wait for messages, but briefly in a pause or while all slots are full.
 
-        Nothing wakes a gevent worker whose slots are full when a task ends. So it times
-        out early, and the sooner the younger its tasks are.
+        Nothing wakes a gevent worker whose slots are full when a task ends. So the wait
+        is cut to about a quarter of the time since the last delivery.
         """
         for channel in self.channels:
             if timeout and channel.is_paused:
