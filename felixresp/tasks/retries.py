@@ -55,8 +55,11 @@ class Backoff:
 
 
 def uncounted_retry(error: BaseException) -> Retry | None:
-    """Return the error if it is a ``Retry(counts=False)``. An exception group counts if
-    it holds nothing else, and gives the one with the longest delay."""
+    """Return the error if it is a ``Retry(counts=False)``, or else None.
+
+    For an exception group that holds only such retries, return the one with the longest
+    delay.
+    """
     causes = Failure(error).causes
     retries = [one for one in causes if isinstance(one, Retry) and not one.counts]
     if len(retries) < len(causes):

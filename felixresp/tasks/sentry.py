@@ -47,10 +47,10 @@ def instrument(app: App, *, every_attempt: bool = False) -> None:
         instrument(app, every_attempt=True)
         ```
     """
-    # From version 3 of the SDK on, ignore_logger is not about events.
+    # From version 3 of the SDK on, ignore_logger no longer suppresses events.
     ignore = getattr(logging, "ignore_logger_for_events", logging.ignore_logger)
     for name in "felixresp.tasks", *app.other_loggers:
-        ignore(name)  # Its line would report a dead letter again.
+        ignore(name)  # Otherwise the log line of a dead letter would be a second event.
 
     @contextmanager
     def isolate(message: Message) -> Iterator[None]:
@@ -61,7 +61,8 @@ def instrument(app: App, *, every_attempt: bool = False) -> None:
             _scopes.set((scope, current))
             yield
 
-    app.run_hooks.insert(0, isolate)  # What other hooks set belongs to the job too.
+    # This hook goes first, so that what other hooks set belongs to the job's scope too.
+    app.run_hooks.insert(0, isolate)
 
     @app.on_failure
     def report(message: Message, error: BaseException, will_retry: bool) -> None:
@@ -70,13 +71,16 @@ def instrument(app: App, *, every_attempt: bool = False) -> None:
         if not _scopes.get(None):  # The job has not started.
             with isolate(message):
                 pass
+
         scope, current = _scopes.get()
         scope.set_tag("will_retry", will_retry)
-        # A crash has no stack.
+        # Group the events by task too, since a crash has no stack trace to group them
+        # by.
         scope.fingerprint = ["{{ default }}", message.task]
         with use_isolation_scope(scope), use_scope(current):
             sentry_sdk.capture_exception(error)
-            if _is_killed(error):  # The process's next job may well end it too.
+            # Send the event now, since this process's next job may well kill it too.
+            if _is_killed(error):
                 sentry_sdk.flush(_FLUSH_S)
 
 
@@ -101,7 +105,8 @@ def _name_after_task(
     """
     with suppress(AttributeError, TypeError):
         scope._transaction, scope._transaction_info = task, {}
-        current._transaction, current._transaction_info = None, {}  # It would win.
+        # Clear the current scope's name, which would override the one just set.
+        current._transaction, current._transaction_info = None, {}
         current.__class__ = _JobScope
 
 

@@ -19,9 +19,10 @@ _CACHED_MAX = 512
 
 
 class ResultCodec(Codec):
-    """Stores the types that an annotation leaves open beside the value.
+    """Encodes a step's result, with the types that its annotation does not tell.
 
-    Each run makes one for each step that it replays, so they share their validators.
+    Each run makes a codec for each step that it replays, so the codecs of one function
+    share their validators.
     """
 
     def __init__(self, function: Callable[..., object], name: str) -> None:
@@ -38,11 +39,15 @@ class ResultCodec(Codec):
             except typed.UnknownType as error:
                 return self._encode_unknown(value, str(error))
             except (ValueError, RecursionError):
-                return super().encode_result(value)  # It explains the refusal.
+                # The base class raises an error that explains the problem.
+                return super().encode_result(value)
+
         try:
             return super().encode_result(value)
         except SerializationError:
-            if self._fits(value):  # As a date does in a dict[str, Any].
+            # The annotation allows the value, but does not tell its types, as for a
+            # date in a dict[str, Any].
+            if self._fits(value):
                 with suppress(TypeError, ValueError, RecursionError):
                     return self._with_types(value)
             raise
@@ -58,13 +63,17 @@ class ResultCodec(Codec):
             except Exception as error:
                 problem = f"its stored types cannot be read: {error!r:.300}"
                 raise self._refusal(RESULT, problem) from None
-            if is_any or self._fits(value):  # A deploy may add an annotation.
+            # Check the value: a deploy may have added the annotation since the step
+            # ran.
+            if is_any or self._fits(value):
                 return value
         return super().decode_result(record)
 
     def _with_types(self, value: object) -> str:
         """Return what follows ``"return_value":``. Raises UnknownType or ValueError."""
-        others: deque[object] = deque()  # Their copies need not be equal to them.
+        # Values of other classes go through the check below as they are, since a
+        # decoded copy need not equal its original.
+        others: deque[object] = deque()
 
         def dump_other(other: object) -> tuple[Any, typed.Types]:
             others.append(other)
@@ -85,12 +94,13 @@ class ResultCodec(Codec):
         raise KeyError(types[0])
 
     def _encode_unknown(self, value: object, kind: str) -> str:
-        """Encode a value that has another class in it, if it equals plain JSON."""
+        """Encode a value that contains an unknown class, if it equals plain JSON."""
         try:
             return super().encode_result(value)
         except SerializationError:
             if self._type(RESULT).unresolved:
                 raise
+
         problem = (
             f"a {kind} cannot be stored without its type; call a function with a return"
             " annotation, or return a plain value or an ID"
@@ -113,7 +123,10 @@ def _shared_types(_: Hashable) -> dict[str, Any]:
 
 
 def _plain_json(value: object) -> str:
-    """Return JSON that is read as exactly this value, or "". It needs no walk."""
+    """Return JSON that decodes to exactly this value, or "" if there is none.
+
+    This is a fast path: it does not walk the value in Python.
+    """
     with suppress(TypeError, ValueError):
         if form := values.builtin_form(value):
             text = to_json(value, inf_nan_mode="null").decode()

@@ -34,8 +34,10 @@ def timed_pauses(stream: str) -> RoundTrips[list[tuple[bytes, int]]]:
 
 
 def inherit_rules(queue: Queue, streams: Sequence[str]) -> RoundTrips[None]:
-    """Copy the rules into those of the streams that no worker has listed yet. ``Key``
-    keeps the listed ones alike."""
+    """Copy the keys' pauses and limits into each stream that no worker has listed yet.
+
+    The listed streams need no copy, since ``Key`` sends its commands to all of them.
+    """
     (listed,) = yield [("SMEMBERS", side_key(queue.name, "streams"))]
     if not isinstance(listed, list):
         return

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from felixresp.tasks.task import Task
 
 CLOCK_SKEW_MS = 1000
-_FEW, _MANY = 5, 1000  # The entries of a stream that the first and second pass read.
+# How many entries of a stream the first and the second pass read.
+_FEW, _MANY = 5, 1000
 _STREAMS_MAX = 1000
 
 
@@ -33,14 +34,16 @@ class Found(NamedTuple):
 
 
 class _Sample(NamedTuple):
-    tasks: dict[str, str]  # Of the entries that were read, by job ID.
-    size: int  # Their number, with those that are no task's.
-    has_key: bool
+    tasks: dict[str, str]  # The task names of the entries that were read, by job ID.
+    size: int  # How many entries were read, including those that are not jobs.
+    has_key: bool  # Whether the job has a result or steps beside this stream.
 
 
 class Search:
-    """The search for one job. ``own`` are the streams of the task's queue. Forbidden
-    streams count as empty."""
+    """The search for one job.
+
+    ``own`` are the streams of the task's queue. Forbidden streams count as empty.
+    """
 
     def __init__(self, task: Task[..., Any], job_id: str, own: list[str]) -> None:
         self._task, self._id, self._own = task, job_id, own
@@ -66,10 +69,13 @@ class Search:
         near = str(max(at - CLOCK_SKEW_MS, 0)), str(at + CLOCK_SKEW_MS), _MANY
         if stream := self._holder(self._read(self._own, *exact)):
             return Found(stream)
+
+        # Look at the first few entries of every other stream.
         others = list(dict.fromkeys(self._declared() + self._listed()))
         heads = self._read(others, "-", "+", _FEW)
         if stream := self._holder(heads):
             return Found(stream)
+
         longer = [one for one in heads if _may_have_more(heads[one], _FEW)]
         unavailable = [one for one in others if one not in heads]
         # With an outbox the job may still be a row, for any of the app's queues.
@@ -80,6 +86,8 @@ class Search:
             for one in self._own:
                 if self._holder(self._read([one], *near)):
                     return Found(one)
+
+        # Read more of the streams that are longer than that.
         likely = []
         for one in longer:
             samples = self._sample(one, exact, near)
@@ -101,8 +109,11 @@ class Search:
         return samples
 
     def _is_likely(self, samples: list[_Sample]) -> bool:
-        """Tell whether to scan a long stream. Most jobs that are not found have ended
-        so long ago that their results have expired."""
+        """Tell whether a long stream is worth a full scan for the job.
+
+        Usually it is not: most jobs that are not found have ended so long ago that
+        their results have expired.
+        """
         age_s = time.time() - time_of(self._id) / 1000
         has_task = any(self._task.name in one.tasks.values() for one in samples)
         return has_task or not samples or abs(age_s) < self._task.result_ttl
@@ -110,8 +121,11 @@ class Search:
     def _read(
         self, streams: list[str], start: str, end: str, count: int
     ) -> dict[str, _Sample]:
-        """Read from those streams that answer. The commands are in the order of a
-        job's life, so that it cannot slip between them."""
+        """Read a range of entries, and the job's keys, from the streams that answer.
+
+        The commands follow the order of a job's life (scheduled, queued, finished), so
+        that a job which moves on meanwhile is not missed.
+        """
         reads: probes.Reads = {
             stream: [
                 ("XSCHEDULE", "LIST", stream, start, end, "COUNT", count),
@@ -145,8 +159,10 @@ class Search:
         return [one for queue in queues for one in queue.streams if one not in own]
 
     def _listed(self) -> list[str]:
-        """Return the server's other streams with workers: this process may have
-        imported no task that still names the job's queue."""
+        """Return the server's other streams that have the workers' group.
+
+        This process may have imported no task that still names the job's queue.
+        """
         reads = {"all": [("XOVERVIEW", "COUNT", _STREAMS_MAX)]}
         (overview,) = probes.probe(self._pool, reads).get("all", [None])
         return [

@@ -24,7 +24,9 @@ def find_others(queue: Queue, known: Collection[str] = ()) -> RoundTrips[list[st
             keys = []
     if queue.name not in skipped:
         keys.append(queue.name)
-    # The name may be in use for something else, which must be left alone.
+
+    # A key may be in use for something else, which must be left alone. It counts as the
+    # queue's if it has the library's settings, or begins with a job.
     marks = yield from read_marks(keys)
     bare = [key for key in keys if marks[key] not in (MARKED, UNMARKED)]
     firsts = yield [("XRANGE", key, "-", "+", "COUNT", 1) for key in bare]
@@ -46,6 +48,7 @@ def with_jobs(streams: list[str]) -> RoundTrips[list[str]]:
     commands: list[Command] = []
     for stream in streams:
         commands += [("XLEN", stream), ("XSCHEDULE", "LEN", stream)]
+
     counts = iter((yield from ask(*commands)))
     found = []
     for stream in streams:
@@ -70,6 +73,9 @@ def _has_job(entries: object) -> bool:
 
 @cache
 def _partitions(name: str) -> list[str]:
-    """Return the keys under all numbers of partitions. Most are shared: 442 in all."""
+    """Return the queue's keys under all numbers of partitions.
+
+    Most keys occur under several numbers, so there are only 442.
+    """
     numbers = () if "{" in name else range(PARTITIONS_MAX, 1, -1)
     return list(dict.fromkeys(key for n in numbers for key in partition_keys(name, n)))

@@ -19,12 +19,14 @@ def set_up() -> None:
 def _needs_importer() -> bool:
     """Load the settings, and tell whether they lack django-configurations' importer.
 
-    Only a failure tells: with the importer, settings without classes would not load.
+    The importer is installed only after a failure, since with it, settings without
+    classes would not load.
     """
     try:
         _ = settings.INSTALLED_APPS
     except Exception:
-        # The package imports this module when the settings define one of its classes.
+        # django-configurations imports its importer when the settings define one of its
+        # classes. If that has not happened, the error has another cause.
         if getattr(sys.modules.get(_IMPORTER), "installed", True):
             raise
         return True

@@ -38,9 +38,11 @@ if TYPE_CHECKING:
 R_co = TypeVar("R_co", covariant=True)
 
 _SEARCH_AFTER_S = 1.0
-_LATE_RESULT_S = 0.2  # A cancel or a tool stores the result after ending the job.
+# How long a result may come after its job's end: a cancel or a tool ends the job first.
+_LATE_RESULT_S = 0.2
 _NO_MORE_RUNS = "dead", "unknown"
-_COPY_MS = 86_400_000  # The life of a signal in a queue that only may have its job.
+# How long a signal is kept in another queue, which may or may not have its job.
+_COPY_MS = 86_400_000
 _warned: set[str] = set()  # The tasks that have waited for a result.
 
 
@@ -64,7 +66,7 @@ class JobStatus(StrEnum):
 
 
 class StoredName(NamedTuple):
-    """The key of a name for ``once``, and its value while the name is a job's."""
+    """The key of a ``once`` name, and its value while this job holds the name."""
 
     key: str
     value: str
@@ -102,13 +104,18 @@ class Job(Generic[R_co]):
         self.status = JobStatus.PENDING
         self.progress: Any = None
         self.is_repeat = False
+
         self._place = place  # The stream and XADD's reply, where they are known.
         self._stream, _ = place or ("", "")
-        self._may_move = may_move  # As a scheduled job does when it comes due.
+        # Whether the job may get a new entry ID, as a scheduled job does when it comes
+        # due.
+        self._may_move = may_move
         self._name = name  # A job with a name is known to have existed.
-        # An ID of another form, such as a cron job's, is unique only in its queue.
+        # Only an ID with a time in it is looked for in other queues. Any other, such as
+        # a cron job's, is unique only in its own queue.
         self._in_any_queue = in_any_queue and bool(time_of(id_))
-        self._search_at = math.inf  # See ``_look_elsewhere``.
+        # When a wait for the result makes its one search of all queues.
+        self._search_at = math.inf
         self._record: dict[str, Any] = {}
 
     def __repr__(self) -> str:
@@ -278,6 +285,7 @@ class Job(Generic[R_co]):
 
         streams, others = self._search()
         send(streams, KEEP_MS)
+
         if self._rules_out(others, streams):
             return
         for stream in (*others.possible, *others.unavailable):
@@ -373,9 +381,13 @@ class Job(Generic[R_co]):
                 " with find(name), and call free_name() on that"
             )
             raise ValueError(msg)
+
         found = self._check_ended()
+        # Discard before freeing the name. In the other order, a redrive could run this
+        # job beside the name's new one.
         if discard and not self._forestall_redrive(found):
             return False
+
         key, value = self._name
         try:
             return bool(self.task.app.server.call("DELEX", key, "IFEQ", value))
@@ -392,13 +404,17 @@ class Job(Generic[R_co]):
         return await in_thread(self.free_name, discard=discard)
 
     def _forestall_redrive(self, found: Located) -> bool:
-        """Discard the job if it is dead. Return False if a redrive came first and has
-        succeeded, and raise ValueError if that can still run."""
+        """Discard the job if it is a dead letter, so that it cannot be redriven.
+
+        Return False if a redrive came first and the job has succeeded. Raise ValueError
+        if the redriven job can still run.
+        """
         has_failed = found.state == "dead" or self.status is JobStatus.FAILED
         while found.state == "dead":
             if self._discard(found):
                 return True
             found = self._check_ended()  # It was redriven, or discarded already.
+
         if not has_failed:
             return True
         ended = run_trips(by_result([self._stream], self.id), self.task.app.server.send)
@@ -433,15 +449,17 @@ class Job(Generic[R_co]):
         return Locator(self.task.app, self.id, self._place, may_move=self._may_move)
 
     def _poll(self) -> None:
-        """Refresh the job. Raise if it is named, and no result will come."""
+        """Refresh the job. Raise if it has a ``once`` name, and no result will come."""
         self.refresh()
         if self.is_finished or not self._name or self.state() not in _NO_MORE_RUNS:
             return
+
         time.sleep(_LATE_RESULT_S)
         state = self.state()
         self.refresh()
         if self.is_finished or state not in _NO_MORE_RUNS:
             return
+
         ended = "is a dead letter" if state == "dead" else "has ended or was deleted"
         msg = (
             f"job {self.id} {ended}, and its result is gone: {self.task.name} has a"
@@ -464,7 +482,9 @@ class Job(Generic[R_co]):
     def _cancel_unfinished(self, streams: list[str]) -> bool:
         self._read(streams)
         if self.status in (JobStatus.SUCCESSFUL, JobStatus.CANCELLED):
-            return False  # Without a search. A failed job may have been redriven.
+            # No search is needed for these. A failed job is searched for, since it may
+            # have been redriven.
+            return False
         for place in self._locator.places(streams):
             trips = cancelling.cancel(place, self.task.result_ttl)
             if run_trips(trips, self.task.app.server.send):
@@ -480,13 +500,16 @@ class Job(Generic[R_co]):
         looks = [("HGET", steps_key(one, self.id), field) for one, field in asked]
         *texts, results = self.task.app.server.send([*looks, read])
         raise_first_error([results])
+
         for (stream, field), text in zip(asked, texts, strict=True):
-            if not isinstance(text, str):  # The user may not be allowed HGET.
+            # This may be an error, if the user may not run HGET.
+            if not isinstance(text, str):
                 continue
             if field == "progress":
                 self.progress = json.loads(text)
             else:
                 self._stream = stream
+
         for stream, text in zip(streams, results, strict=True):
             if text:
                 self._record = json.loads(text)
@@ -500,8 +523,11 @@ class Job(Generic[R_co]):
         return self._in_any_queue and not self._stream
 
     def _look_elsewhere(self, own: list[str]) -> str:
-        """Return the job's stream, or "". A long wait for the result is worth one
-        wider search."""
+        """Look for the job in other queues, and return its stream or "".
+
+        This usually reads only keys. A wait for the result that takes long also
+        searches the entries, once.
+        """
         search = Search(self.task, self.id, own)
         if time.monotonic() < self._search_at:
             return search.by_keys()
@@ -509,7 +535,10 @@ class Job(Generic[R_co]):
         return search.everywhere().stream
 
     def _search(self) -> tuple[list[str], Found]:
-        """Return the job's stream, or else those of its task and the others to try."""
+        """Return the streams to try first, and what a search of the other queues found.
+
+        The first are the job's own stream if that is known, or else those of its task.
+        """
         own = self._streams()
         if not self._may_be_elsewhere:
             return own, Found()
@@ -520,8 +549,11 @@ class Job(Generic[R_co]):
         return own, found
 
     def _rules_out(self, others: Found, own: list[str]) -> bool:
-        """Tell whether a full scan finds the job in its own queue. That is only worth
-        it to avoid the wait for an unavailable one."""
+        """Tell whether the job is in its own queue, so that the others need no try.
+
+        This takes a full scan, so it is checked only to avoid waiting for an
+        unavailable queue.
+        """
         return bool(others.unavailable) and any(self._locator.places(own))
 
     def _streams(self) -> list[str]:
@@ -537,6 +569,7 @@ class Job(Generic[R_co]):
         if not self.task.result_ttl:
             msg = f"{self.task.name} keeps no results: give it a result_ttl above 0"
             raise ValueError(msg)
+
         timeout_s = math.inf if timeout is None else total_seconds(timeout)
         if timeout_s != 0 and not self.is_finished:
             self._warn_in_a_task()

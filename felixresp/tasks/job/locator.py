@@ -35,8 +35,11 @@ class Locator:
     def __init__(
         self, app: App, job_id: str, place: Place | None, *, may_move: bool
     ) -> None:
-        """``place`` is where the job was enqueued, if that is known. Without
-        ``may_move`` it stays there until it ends."""
+        """Prepare the search for one job.
+
+        ``place`` is where the job was enqueued, if that is known. Without ``may_move``
+        it stays there until it ends.
+        """
         self._app = app
         self._id = job_id
         self._place = place
@@ -44,8 +47,11 @@ class Locator:
         self._last_seen = place
 
     def places(self, streams: list[str]) -> Iterator[Place]:
-        """Yield where the job may be, the cheapest to find first. When it comes due, it
-        moves from the schedule to the end of its stream."""
+        """Yield where the job may be, the cheapest to find first.
+
+        The schedule is read before the stream, since a job that comes due moves from
+        the schedule to the end of its stream.
+        """
         pool = self._app.server
         if self._place:
             yield self._place
@@ -110,13 +116,18 @@ class Locator:
         return _unless_finished(located(stream, row, self._id))
 
     def _is_final(self, ended: Located) -> bool:
-        """Tell whether a result saves the search. A chosen ID may have another job by
-        now, a failed job may be redriven, and a cancelled child enqueued again."""
+        """Tell whether the stored result makes a search of the queue unnecessary.
+
+        It does not always: an ID that the user chose may have another job by now, a
+        failed job may have been redriven, and a cancelled child enqueued again.
+        """
         if ended.state == "cancelled":
-            return self._place is not None  # Then it is no child.
+            # A handle with a place comes from an enqueue, so its job is not a child.
+            return self._place is not None
         return ended.state == "succeeded" and bool(time_of(self._id))
 
     def _if_cancelling(self, ended: Located) -> Located | None:
+        """Return a cancelled job's entry, if that is still in its queue."""
         entry_id = ended.state == "cancelled" and json.loads(ended.result).get("entry")
         return self._at((ended.stream, entry_id)) if entry_id else None
 
@@ -165,7 +176,10 @@ def _cursor_at(time_ms: int) -> str:
 
 
 def _unless_finished(job: Located | None) -> Located | None:
-    """A finished entry stays in its stream for a moment, or for another group."""
+    """Return the job, or None if it has finished.
+
+    A finished entry stays in its stream for a moment, or longer for another group.
+    """
     return job if job and job.state != "finished" else None
 
 

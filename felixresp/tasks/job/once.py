@@ -29,7 +29,10 @@ _NAME_MAX = 1000
 
 
 def checked_name(name: object) -> str:
-    """Return a name as text. As text, True or None would be one name for all jobs."""
+    """Return a ``once`` name as text, or raise ValueError.
+
+    True, False and None are refused, since their text would be one name for all jobs.
+    """
     if isinstance(name, bytes):
         name = name.decode("utf-8", "surrogateescape")
     if name is not None and _prints_its_address(type(name)):
@@ -95,6 +98,7 @@ def find(task: Task[..., R], name: str) -> Job[R] | None:
     own = partition_for(queue.name, queue.partitions, name)
     if value := pool.call("GET", _name_key(own, task.name, name)):
         return named_job(task, own, name, value)
+
     # The queue may have had another number of partitions.
     if others := [stream for stream in all_streams(pool, queue) if stream != own]:
         values = pool.call("MGET", *(_name_key(one, task.name, name) for one in others))

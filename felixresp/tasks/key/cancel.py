@@ -34,7 +34,10 @@ def cancel_jobs(app: App, stream: str, key: str, ttl_s: float | None) -> int:
         return task.result_ttl if task else RESULT_TTL_S
 
     pool, count = app.server, 0
-    parents: set[Parent] = set()  # Woken last, since they may have this key too.
+    # The cancelled jobs' parents are woken last. They may have this key too, and could
+    # start before they are cancelled.
+    parents: set[Parent] = set()
+
     for scan in _SCANS:
         for ids in _newest_first(pool, stream, scan, key):
             trips = cancelling.cancel_many(stream, ids, _STATES, ttl_of)
@@ -44,6 +47,7 @@ def cancel_jobs(app: App, stream: str, key: str, ttl_s: float | None) -> int:
             if len(parents) >= _PARENTS_MAX:
                 run_trips(wake_parents(parents), pool.send)
                 parents.clear()
+
     run_trips(wake_parents(parents), pool.send)
     return count
 
@@ -51,8 +55,10 @@ def cancel_jobs(app: App, stream: str, key: str, ttl_s: float | None) -> int:
 def _newest_first(
     pool: ConnectionPool, stream: str, scan: str, key: str
 ) -> Iterator[list[str]]:
-    """Yield batches of entry IDs. A scan only goes forward, so a first pass notes the
-    cursor of each batch."""
+    """Yield the key's entry IDs in batches, the newest batch first.
+
+    A scan only goes forward, so a first pass notes the cursor of each batch.
+    """
 
     def read(cursor: str) -> tuple[str, list[str]]:
         options = "KEY", key, "COUNT", _BATCH, "JUSTID"
@@ -68,6 +74,7 @@ def _newest_first(
         if ids:
             cursors.append(cursor)
         cursor = following
+
     yield ids
     for cursor in reversed(cursors):
         _, ids = read(cursor)

@@ -144,12 +144,14 @@ class Key:
         partitions = self._app.queues[self.queue].partitions
         home = partition_for(self.queue, partitions, self.name)
         rows, is_exact = [], True
+
         for stream, reply in self._send("keys", "KEY", self.name).items():
             (row,) = map(fields_of, fields_of(reply)["rows"])
             is_exact = is_exact and bool(fields_of(reply)["exact"])
             # A pause in another partition matters only if it holds jobs back.
             if stream == home or any(row[state] for state in _COUNTS):
                 rows.append(row)
+
         ends_ms = [row["paused-until"] for row in rows if row["blocked-by"] == "paused"]
         end_s = max(ends_ms, default=0) / 1000 if all(ends_ms) else 0
         return KeyStatus(
@@ -196,18 +198,23 @@ class Key:
     def _send(
         self, verb: str, *words: str | int, creates: bool = False
     ) -> dict[str, Any]:
-        """Send a subcommand of XGROUP to all partitions, also former ones. Return the
-        replies of those that exist, by stream."""
+        """Send a subcommand of XGROUP to all partitions, also former ones.
+
+        Return the replies of those that exist, by stream. With ``creates``, a current
+        partition that is missing is set up first.
+        """
         pool, queue = self._app.server, self._app.queues[self.queue]
         streams = all_streams(pool, queue)
         commands = {one: ("XGROUP", verb, one, GROUP, *words) for one in streams}
         replies = dict(zip(streams, pool.send([*commands.values()]), strict=True))
+
         for stream in [one for one in streams if _is_missing(replies[one])]:
             if creates and stream in queue.streams:
                 producer.set_up(pool, queue, stream)
                 (replies[stream],) = pool.send([commands[stream]])
             else:
                 del replies[stream]
+
         with self._explained(f"the ACL rule +xgroup|{verb}"):
             if error := producer.first_error([*replies.values()]):
                 raise error

@@ -23,7 +23,8 @@ def relay_in_test(app: App) -> int:
     connection = app.outbox()
     if "django" in libraries(connection):
         return plain.outside_the_loop(partial(move_once, app))
-    raw = getattr(connection, "dbapi_connection", connection)  # Of SQLAlchemy's pool.
+    # SQLAlchemy's pool wraps the driver's connection.
+    raw = getattr(connection, "dbapi_connection", connection)
     if not _is_in_memory(raw):
         return move_once(app, Database(lambda: connection))
     with _borrowing(app.outbox, connection, raw):
@@ -45,11 +46,14 @@ def _borrowing(connect: Callable[[], Any], connection: Any, raw: Any) -> Iterato
     finally:
         if not was_in_transaction:
             raw.commit()
+
         if hasattr(connection, "_close_special"):  # SQLAlchemy's close() rolls back.
             connection._close_special(transaction_reset=True)
         elif connection is not raw:  # Before SQLAlchemy 2.0.
             connection.close()
-        elif (other := connect()) is not connection:  # So neither is the test's own.
+        elif (other := connect()) is not connection:
+            # connect() opens a new connection each time, so neither of these two is the
+            # test's own.
             raw.commit()
             other.close()
             connection.close()
