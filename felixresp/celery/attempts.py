@@ -15,7 +15,7 @@ from redis import ResponseError
 from felixresp.celery.entries import Claim
 from felixresp.celery.streams import Streams
 
-_BEGUN = b"The last attempt has begun"
+_LAST_ATTEMPT_BEGUN = b"The last attempt has begun"
 _GIVEN_BACK = b"The worker gave the task back"
 _PROCESS_DIED = b"WorkerLostError"
 # How many attempts may run together, by the number of attempts left after this one.
@@ -30,16 +30,16 @@ class Attempt:
         self._limit = limit
         self._reason = b""  # The reason that the entry's last nack has stored.
         self._is_refunded = False
-        self._is_noted = False
+        self._has_stored_start = False
 
     @property
     def is_last(self) -> bool:
         return 0 < self._limit <= self.number
 
     @property
-    def is_spent(self) -> bool:
+    def is_out_of_attempts(self) -> bool:
         """Tell whether a worker has died in the last attempt."""
-        return self.is_last and self._reason == _BEGUN
+        return self.is_last and self._reason == _LAST_ATTEMPT_BEGUN
 
     @property
     def concurrency_max(self) -> int | None:
@@ -49,8 +49,8 @@ class Attempt:
         """
         # Attempts up to this number have no limit. That is usually the first two: one
         # death of a worker is routine, and a redriven task begins with attempt 2.
-        unlimited = 1 if self.is_last and self._reason in (b"", _GIVEN_BACK) else 2
-        if not self._limit or self.number <= unlimited:
+        routine_max = 1 if self.is_last and self._reason in (b"", _GIVEN_BACK) else 2
+        if not self._limit or self.number <= routine_max:
             return None
         if self._reason.startswith(_PROCESS_DIED):
             return None
@@ -80,8 +80,8 @@ class Attempt:
     def charge(self, streams: Streams, claim: Claim) -> None:
         """Count the refunded attempt, or note the last one, as the task starts."""
         if self._is_refunded and self.is_last:
-            self._is_noted = True
-            streams.set_reason(claim, _BEGUN, attempts=self.number - 1)
+            self._has_stored_start = True
+            streams.set_reason(claim, _LAST_ATTEMPT_BEGUN, attempts=self.number - 1)
         elif self._is_refunded:
             streams.set_attempts(claim, self.number)
 
@@ -92,6 +92,6 @@ class Attempt:
         if mode != "SILENT":
             return "RETRYCOUNT", self.number
         earlier = max(self.number - 1, 0)
-        if self._is_noted:
+        if self._has_stored_start:
             return "RETRYCOUNT", earlier, "REASON", self._reason or _GIVEN_BACK
         return "RETRYCOUNT", earlier

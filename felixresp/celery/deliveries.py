@@ -55,13 +55,13 @@ class Deliveries:
         self._lock = threading.RLock()  # Never held during a request.
         self._heartbeat = heartbeat
         # Whether a request has met an outage since the last poll's reply.
-        self._has_failed = False
+        self._is_in_outage = False
         self._announced: dict[str, str] = {}  # The consumer's name, by queue.
 
     def attach(self, channel: Any) -> None:
         """Use this channel from now on, at the worker's start or after a reconnect."""
         self._streams = channel.streams
-        self._has_failed = False
+        self._is_in_outage = False
         self._timeout_s = channel.heartbeat_timeout
         self._heartbeat.key_prefix = channel.global_keyprefix
         hold_max_s = self._streams.own_setting("follow-max-ms") / 1000
@@ -83,9 +83,9 @@ class Deliveries:
 
     def receive(self, entries: list[Entry], polled_at: float) -> list[Entry]:
         """Hold a poll's entries, and return those that were not held already."""
-        self._has_failed = False
+        self._is_in_outage = False
         with self._lock:
-            new = [entry for entry in entries if not self._adopt(entry.claim)]
+            new = [entry for entry in entries if not self._replace_claim(entry.claim)]
             self._heartbeat.hold(*(entry.claim for entry in entries))
             deliveries = [self._add(entry, polled_at) for entry in new]
 
@@ -95,7 +95,7 @@ class Deliveries:
                     delivery.attempt.refund(self._streams, delivery.claim)
         return new
 
-    def _adopt(self, claim: Claim) -> bool:
+    def _replace_claim(self, claim: Claim) -> bool:
         """If the claim's task is held already, give it this newer claim and return
         True."""
         delivery = self._held.get((claim.queue, claim.entry_id))
@@ -150,7 +150,7 @@ class Deliveries:
 
     @property
     def _is_connected(self) -> bool:
-        return not (self._has_failed or self._streams.is_closed)
+        return not (self._is_in_outage or self._streams.is_closed)
 
     def _is_claimed(self, delivery: Delivery) -> bool:
         """Tell whether this worker still has the claim.
@@ -169,8 +169,8 @@ class Deliveries:
                     queue, consumer, self._timeout_s, entry_id
                 )
         except RedisError as error:
-            self._has_failed = is_transient(error) and not is_full(error)
-            return not self._has_failed
+            self._is_in_outage = is_transient(error) and not is_full(error)
+            return not self._is_in_outage
         return False
 
     def ack(self, tag: Claim, failure: str | bytes = "") -> None:
@@ -212,17 +212,17 @@ class Deliveries:
         except RedisError as error:
             if not (is_transient(error) or is_full(error)):
                 raise
-            self._has_failed = not is_full(error)
+            self._is_in_outage = not is_full(error)
         finally:
             if not is_sent:
                 self._heartbeat.settle(claim, commands[-1], is_silent=is_silent)
 
             with self._lock:
-                again = self._held.get((claim.queue, claim.entry_id))
-                if again is None or again.claim != claim:
+                redelivered = self._held.get((claim.queue, claim.entry_id))
+                if redelivered is None or redelivered.claim != claim:
                     self._heartbeat.release(claim)
 
-    def give_back_unstarted(self) -> None:
+    def nack_unstarted(self) -> None:
         """Nack the tasks that have not started, without using up an attempt."""
         with self._lock:
             unstarted = [one for one in self._held.values() if not one.is_started]

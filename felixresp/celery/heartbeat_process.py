@@ -112,10 +112,10 @@ class Sender:
     def flush(self) -> None:
         """Note that the worker has ended, and wait for its remaining acks and nacks."""
         self._ended_at = min(self._ended_at, time.monotonic())
-        while not all(map(self._is_over, list(self._queues.values()))):
+        while not all(map(self._is_flushed, list(self._queues.values()))):
             time.sleep(0.01)
 
-    def _is_over(self, queue: _Queue) -> bool:
+    def _is_flushed(self, queue: _Queue) -> bool:
         """Tell whether the worker has ended, and these acks are sent or overdue."""
         waits_s = [
             _GIVE_BACK_S if one.is_silent else FLUSH_S for one in queue.unsettled.copy()
@@ -126,14 +126,14 @@ class Sender:
         queue = self._queues.get((key, consumer))
         if queue is None:
             queue = self._queues[key, consumer] = _Queue(key, consumer, self._servers)
-            threading.Thread(target=self._keep, args=(queue,), daemon=True).start()
+            threading.Thread(target=self._serve, args=(queue,), daemon=True).start()
         return queue
 
-    def _keep(self, queue: _Queue) -> None:
+    def _serve(self, queue: _Queue) -> None:
         """Send one queue's heartbeats and acks, until it is idle or the worker ends."""
         pause_s = interval_s = min(_INTERVAL_S, self._timeout_s / 4)
         used_at = time.monotonic()
-        while not self._is_over(queue):
+        while not self._is_flushed(queue):
             queue.wakeup.wait(pause_s)
             queue.wakeup.clear()
             now = time.monotonic()

@@ -40,14 +40,14 @@ class Isolation:
 
         self._pause_until = 0.0
         self._last_attempt_at = -math.inf  # When a last attempt last waited or ran.
-        # The timer of the next call of _advance(), if one is set.
-        self._check: Any = None
+        # The timer of the next call of _run_waiting(), if one is set.
+        self._check_timer: Any = None
         deliveries.is_paused = self._is_paused
 
     def submit(self, request: Any) -> None:
         """Pass a task to the pool, or keep it waiting until it may run."""
         delivery = getattr(request, "delivery", None)
-        if _is_given_back(request):  # The task was nacked on its way here.
+        if _is_settled(request):  # The task was nacked on its way here.
             state.task_ready(request)
             return
 
@@ -62,16 +62,16 @@ class Isolation:
                 self._pause_until = now + _PAUSE_MAX_S
 
         self._waiting[limit].append(request)
-        if self._check is None:
-            self._check = self._timer.call_after(_CHECK_S, self._advance)
+        if self._check_timer is None:
+            self._check_timer = self._timer.call_after(_CHECK_S, self._run_waiting)
 
     def clear(self) -> None:
         """Forget the waiting tasks, which the worker gives back."""
         for requests in self._waiting.values():
             requests.clear()
-        if self._check is not None:
-            self._check.cancel()
-            self._check = None
+        if self._check_timer is not None:
+            self._check_timer.cancel()
+            self._check_timer = None
 
     def _is_paused(self) -> bool:
         return time.monotonic() < self._pause_until and self._has_last_attempts()
@@ -91,12 +91,12 @@ class Isolation:
         is_busy = state.active_requests or self._deliveries.any_submitted
         return limit == 1 and not is_busy
 
-    def _advance(self) -> None:
+    def _run_waiting(self) -> None:
         """Start the waiting tasks that may run now, and schedule the next check."""
         had_last_attempts = self._has_last_attempts()
         try:
             if self._is_paused():
-                self._give_back_others()
+                self._nack_others()
 
             for limit, requests in list(self._waiting.items()):
                 while requests and self._may_run(limit):
@@ -105,28 +105,28 @@ class Isolation:
                         self._running[limit].append(request.delivery)
                     self._run(request)
         finally:
-            self._check = None
+            self._check_timer = None
             if had_last_attempts:
                 self._last_attempt_at = time.monotonic()
             if had_last_attempts or any(self._waiting.values()):
-                self._check = self._timer.call_after(_CHECK_S, self._advance)
+                self._check_timer = self._timer.call_after(_CHECK_S, self._run_waiting)
 
-    def _give_back_others(self) -> None:
+    def _nack_others(self) -> None:
         """Give back all tasks that have not started, but for one last attempt."""
         running, waiting = self._running[1], self._waiting[1]  # Last attempts.
-        kept = running[0] if running else waiting[0].delivery
+        last_attempt = running[0] if running else waiting[0].delivery
         for request in self._deliveries.unstarted_requests():
-            if request.delivery is not kept:
+            if request.delivery is not last_attempt:
                 request.give_back()
 
         for limit, requests in list(self._waiting.items()):
-            self._waiting[limit] = deque(filterfalse(_is_given_back, requests))
+            self._waiting[limit] = deque(filterfalse(_is_settled, requests))
         # A nacked task that stayed in a rate limit's bucket would use up a token.
         for bucket in filter(None, self._buckets.values()):
             bucket.contents = deque(
                 (request, tokens)
                 for request, tokens in bucket.contents
-                if not _is_given_back(request)
+                if not _is_settled(request)
             )
 
     def _run(self, request: Any) -> None:
@@ -135,6 +135,6 @@ class Isolation:
         self._submit(request)
 
 
-def _is_given_back(request: Any) -> bool:
+def _is_settled(request: Any) -> bool:
     delivery: Delivery | None = getattr(request, "delivery", None)
     return delivery is not None and delivery.is_settled

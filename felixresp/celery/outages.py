@@ -42,12 +42,12 @@ def wait_out_outages(app: Any) -> None:
         # Wrap the sender only when Celery creates it. In Celery 5.6, creating it now
         # would add the default queue to those that the starting worker consumes.
         create = amqp._create_task_sender
-        amqp._create_task_sender = lambda: _waiting(create(), retries)
+        amqp._create_task_sender = lambda: _with_retries(create(), retries)
     else:
-        amqp.send_task_message = _waiting(amqp.send_task_message, retries)
+        amqp.send_task_message = _with_retries(amqp.send_task_message, retries)
 
 
-def _waiting(send: Callable[..., Any], retries: bool) -> Callable[..., Any]:
+def _with_retries(send: Callable[..., Any], retries: bool) -> Callable[..., Any]:
     """Wrap Celery's ``send_task_message``, so that it retries for up to a minute."""
 
     def send_with_retries(producer: Any, *args: Any, **options: Any) -> Any:

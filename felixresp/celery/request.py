@@ -86,7 +86,7 @@ class _Request(request.Request):
             return super().on_accepted(*args, **kwargs)
         if not self._start():
             raise self._abort
-        return self._settling(super().on_accepted, *args, **kwargs)
+        return self._call_or_reject(super().on_accepted, *args, **kwargs)
 
     def _start(self) -> bool:
         """Return False, and give the task back, if it must not start."""
@@ -116,19 +116,19 @@ class _Request(request.Request):
 
     def on_timeout(self, soft: bool, timeout: float) -> Any:
         if not soft:
-            self._explain(TimeLimitExceeded(timeout), "")
-        return self._settling(super().on_timeout, soft, timeout)
+            self._note_failure(TimeLimitExceeded(timeout), "")
+        return self._call_or_reject(super().on_timeout, soft, timeout)
 
     def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
         error = exc_info.exception
         if isinstance(error, ExceptionWithTraceback):
             error = error.exc
         if not _is_failure(error, exc_info.traceback):
-            return self._settling(super().on_failure, exc_info, *args, **kwargs)
+            return self._call_or_reject(super().on_failure, exc_info, *args, **kwargs)
 
         cause = error.exc if isinstance(error, Retry) else None
-        self._explain(error if cause is None else cause, exc_info.traceback)
-        outcome = self._settling(super().on_failure, exc_info, *args, **kwargs)
+        self._note_failure(error if cause is None else cause, exc_info.traceback)
+        outcome = self._call_or_reject(super().on_failure, exc_info, *args, **kwargs)
         if self._is_requeued and self.delivery and self.delivery.attempt.is_last:
             self._report_failure(error, exc_info)
         return outcome
@@ -170,7 +170,7 @@ class _Request(request.Request):
 
         self.send_event("task-failed", exception=repr(error), traceback=traceback)
 
-    def _settling(self, handler: Any, /, *args: Any, **kwargs: Any) -> Any:
+    def _call_or_reject(self, handler: Any, /, *args: Any, **kwargs: Any) -> Any:
         """Call one of Celery's handlers, and reject the task if that raises.
 
         Celery tells the result backend before it acks or rejects. If the backend fails,
@@ -183,7 +183,7 @@ class _Request(request.Request):
             self.reject()
             raise
 
-    def _explain(self, error: BaseException, traceback: str) -> None:
+    def _note_failure(self, error: BaseException, traceback: str) -> None:
         """Leave the failure on the message, for its ack or nack."""
         if isinstance(error, TimeLimitExceeded):
             self._timed_out = True

@@ -46,7 +46,7 @@ _TASK_SETTINGS = {"durable-claims": "yes"}  # Queues of replies do not get these
 _NEVER_IDLE_MS = 10**12
 _PAGE = 1000
 _MISSING = "NOGROUP", "no such key", "UNBLOCKED", "The XGROUP subcommand requires"
-_PROGRAM = os.urandom(8).hex()
+_PROGRAM_ID = os.urandom(8).hex()
 # Typed as Any, since hiredis's stub allows only tuples of one word.
 _pack: Any = pack_command
 
@@ -128,7 +128,7 @@ class Streams:
         """
         key = self._prefix + queue
         if found := self._ask(queue, "XCFGGET", key):
-            if _map(found)[b"unique-field"] == b"unique":
+            if _as_dict(found)[b"unique-field"] == b"unique":
                 msg = (
                     f"{queue} is a queue of felixresp.tasks: give Celery another queue"
                     " or database"
@@ -143,7 +143,9 @@ class Streams:
         stream = "XCFGSET", key, "DUE-FIELD", "run_after", "RETENTION", "QUEUE"
         try:
             settings = _SETTINGS | ({} if expiry_ms else self._checked_settings(key))
-            self._transaction([*_group(key, settings), stream, self._expire(queue)])
+            self._transaction(
+                [*_group(key, settings), stream, self._expiry_command(queue)]
+            )
         except ResponseError as error:
             # A worker must start on a full server, if need be without a reply queue.
             if not (update and (found or expiry_ms) and is_full(error)):
@@ -180,21 +182,21 @@ class Streams:
             raise ValueError(msg) from None
         return settings
 
-    def _expire(self, queue: str) -> Command:
+    def _expiry_command(self, queue: str) -> Command:
         """Return the command that restarts the queue's expiry, or removes it."""
         key = self._prefix + queue
         expiry_ms = self.expiry_ms.get(queue)
         return ("PEXPIRE", key, expiry_ms) if expiry_ms else ("PERSIST", key)
 
     def renew(self, queue: str) -> None:
-        self._call(*self._expire(queue))
+        self._call(*self._expiry_command(queue))
 
     def add(
         self, queue: str, resend_id: str, words: Sequence[str | bytes | int]
     ) -> bool:
         """Add an entry. Return False if the queue does not exist."""
         key = self._prefix + queue
-        producer = f"{_PROGRAM}-{os.getpid()}"
+        producer = f"{_PROGRAM_ID}-{os.getpid()}"
         entry_id = self._ask(
             queue, "XADD", key, "NOMKSTREAM", "IDMP", producer, resend_id, "*", *words
         )
@@ -233,11 +235,11 @@ class Streams:
     def max_attempts(self, queue: str) -> int:
         key = self._prefix + queue
         reply = self._call("XGROUP", "CONFIG", "GET", key, GROUP, "max-attempts")
-        return int(_map(reply)[b"max-attempts"])
+        return int(_as_dict(reply)[b"max-attempts"])
 
     def job(self, claim: Claim) -> dict[bytes, Any]:
         key = self._prefix + claim.queue
-        return _map(self._call("XJOB", "GET", key, GROUP, claim.entry_id) or {})
+        return _as_dict(self._call("XJOB", "GET", key, GROUP, claim.entry_id) or {})
 
     def set_attempts(self, claim: Claim, attempts: int) -> None:
         self._call(*self._claim_command(claim, 0), "RETRYCOUNT", attempts)
@@ -316,7 +318,7 @@ class Streams:
 
     def waiting(self, queue: str) -> int:
         group = self._ask(queue, "XGROUP", "DESCRIBE", self._prefix + queue, GROUP)
-        return int(_map(group)[b"lag"]) if group else 0
+        return int(_as_dict(group)[b"lag"]) if group else 0
 
     def purge(self, queue: str) -> int:
         """Delete the queue's scheduled and waiting tasks, and return their number."""
@@ -330,7 +332,7 @@ class Streams:
                 queue, "XJOB", "SCAN", key, GROUP, state, cursor, "COUNT", _PAGE
             ):
                 cursor, jobs = page
-                if ids := [_map(job)[b"id"] for job in jobs]:
+                if ids := [_as_dict(job)[b"id"] for job in jobs]:
                     deleted = self._call("XDELEX", key, "DELREF", "IDS", len(ids), *ids)
                     count += deleted.count(1)
                 if cursor == b"0":
@@ -362,7 +364,7 @@ def _group(key: str, settings: Mapping[str, object]) -> list[Command]:
     ]
 
 
-def _map(reply: Any) -> dict[bytes, Any]:
+def _as_dict(reply: Any) -> dict[bytes, Any]:
     if isinstance(reply, dict):  # RESP3
         return reply
     return dict(zip(reply[::2], reply[1::2], strict=True))

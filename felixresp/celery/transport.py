@@ -232,9 +232,9 @@ class Channel(redis.Channel):
         resend_id = properties.setdefault(RESEND_ID, properties["delivery_tag"])
         words = words_of(message, self._get_message_priority(message))
         while not self.streams.add(queue, resend_id, words):
-            self._create(queue, is_task="task" in message["headers"])
+            self._create_queue(queue, is_task="task" in message["headers"])
 
-    def _create(self, queue: str, *, is_task: bool) -> None:
+    def _create_queue(self, queue: str, *, is_task: bool) -> None:
         """Create a missing queue, with an expiry if it is an undeclared one for
         replies.
 
@@ -329,13 +329,13 @@ class Channel(redis.Channel):
 
         try:
             while entries:
-                self._hand_over(entries.pop(0))
+                self._deliver_entry(entries.pop(0))
         finally:  # If a callback has raised, nack the entries that it has not seen.
             for entry in entries:
                 self.nack_claim(entry.claim, "SILENT")
         return True
 
-    def _hand_over(self, entry: Entry) -> None:
+    def _deliver_entry(self, entry: Entry) -> None:
         claim = entry.claim
         is_ending = self._closing or is_shutting_down(self)
         if is_ending or claim.queue not in self.active_queues:
