@@ -54,7 +54,7 @@ class Search:
         or "". This is cheap enough for each refresh."""
         keys = {
             stream: (steps_key(stream, self._id), result_key(stream, self._id))
-            for stream in self._declared()
+            for stream in self._app_streams()
         }
         if not probes.may_exist(self._pool, keys):
             return ""
@@ -67,31 +67,31 @@ class Search:
         at = time_of(self._id)
         exact = str(at), str(at + CLOCK_SKEW_MS), _FEW
         near = str(max(at - CLOCK_SKEW_MS, 0)), str(at + CLOCK_SKEW_MS), _MANY
-        if stream := self._holder(self._read(self._own, *exact)):
+        if stream := self._stream_with_job(self._read(self._own, *exact)):
             return Found(stream)
 
         # Look at the first few entries of every other stream.
-        others = list(dict.fromkeys(self._declared() + self._listed()))
+        others = list(dict.fromkeys(self._app_streams() + self._server_streams()))
         heads = self._read(others, "-", "+", _FEW)
-        if stream := self._holder(heads):
+        if stream := self._stream_with_job(heads):
             return Found(stream)
 
         longer = [one for one in heads if _may_have_more(heads[one], _FEW)]
         unavailable = [one for one in others if one not in heads]
         # With an outbox the job may still be a row, for any of the app's queues.
         possible = [
-            one for one in self._declared() if self._app.outbox and one in heads
+            one for one in self._app_streams() if self._app.outbox and one in heads
         ]
         if longer or unavailable or possible:
             for one in self._own:
-                if self._holder(self._read([one], *near)):
+                if self._stream_with_job(self._read([one], *near)):
                     return Found(one)
 
         # Read more of the streams that are longer than that.
         likely = []
         for one in longer:
             samples = self._sample(one, exact, near)
-            if any(self._holder({one: sample}) for sample in samples):
+            if any(self._stream_with_job({one: sample}) for sample in samples):
                 return Found(one)
             if not samples or _may_have_more(samples[0], _MANY):
                 if one not in possible:
@@ -140,7 +140,7 @@ class Search:
             for stream, (scheduled, added, *keys) in replies.items()
         }
 
-    def _holder(self, samples: dict[str, _Sample]) -> str:
+    def _stream_with_job(self, samples: dict[str, _Sample]) -> str:
         """Return the stream that has the job, or ""."""
         for stream, sample in samples.items():
             if sample.has_key or self._id in sample.tasks:
@@ -153,12 +153,12 @@ class Search:
             ("EXISTS", result_key(stream, self._id)),
         ]
 
-    def _declared(self) -> list[str]:
+    def _app_streams(self) -> list[str]:
         """Return the app's other streams."""
         queues, own = list(self._app.queues.values()), set(self._own)
         return [one for queue in queues for one in queue.streams if one not in own]
 
-    def _listed(self) -> list[str]:
+    def _server_streams(self) -> list[str]:
         """Return the server's other streams that have the workers' group.
 
         This process may have imported no task that still names the job's queue.

@@ -28,10 +28,10 @@ def find_others(queue: Queue, known: Collection[str] = ()) -> RoundTrips[list[st
     # A key may be in use for something else, which must be left alone. It counts as the
     # queue's if it has the library's settings, or begins with a job.
     marks = yield from read_marks(keys)
-    bare = [key for key in keys if marks[key] not in (MARKED, UNMARKED)]
-    firsts = yield [("XRANGE", key, "-", "+", "COUNT", 1) for key in bare]
+    unknown = [key for key in keys if marks[key] not in (MARKED, UNMARKED)]
+    firsts = yield [("XRANGE", key, "-", "+", "COUNT", 1) for key in unknown]
     foreign = {
-        key for key, first in zip(bare, firsts, strict=True) if not _has_job(first)
+        key for key, first in zip(unknown, firsts, strict=True) if not _has_job(first)
     }
     return [key for key in keys if key not in foreign]
 

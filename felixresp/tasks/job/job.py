@@ -286,7 +286,7 @@ class Job(Generic[R_co]):
         streams, others = self._search()
         send(streams, KEEP_MS)
 
-        if self._rules_out(others, streams):
+        if self._can_skip_others(others, streams):
             return
         for stream in (*others.possible, *others.unavailable):
             with suppress(NoPermissionError):
@@ -327,7 +327,7 @@ class Job(Generic[R_co]):
         streams, others = self._search()
         if cancel(streams):
             return True
-        if self._rules_out(others, streams):
+        if self._can_skip_others(others, streams):
             return False
         for stream in (*others.likely, *others.unavailable):
             with suppress(NoPermissionError):
@@ -385,7 +385,7 @@ class Job(Generic[R_co]):
         found = self._check_ended()
         # Discard before freeing the name. In the other order, a redrive could run this
         # job beside the name's new one.
-        if discard and not self._forestall_redrive(found):
+        if discard and not self._prevent_redrive(found):
             return False
 
         key, value = self._name
@@ -403,7 +403,7 @@ class Job(Generic[R_co]):
         """
         return await in_thread(self.free_name, discard=discard)
 
-    def _forestall_redrive(self, found: Located) -> bool:
+    def _prevent_redrive(self, found: Located) -> bool:
         """Discard the job if it is a dead letter, so that it cannot be redriven.
 
         Return False if a redrive came first and the job has succeeded. Raise ValueError
@@ -497,8 +497,8 @@ class Job(Generic[R_co]):
         read = "MGET", *(result_key(stream, self.id) for stream in streams)
         fields = ("progress", "entry") if self._may_be_elsewhere else ("progress",)
         asked = [(stream, field) for stream in streams for field in fields]
-        looks = [("HGET", steps_key(one, self.id), field) for one, field in asked]
-        *texts, results = self.task.app.server.send([*looks, read])
+        hash_reads = [("HGET", steps_key(one, self.id), field) for one, field in asked]
+        *texts, results = self.task.app.server.send([*hash_reads, read])
         raise_first_error([results])
 
         for (stream, field), text in zip(asked, texts, strict=True):
@@ -548,7 +548,7 @@ class Job(Generic[R_co]):
             return [found.stream], found
         return own, found
 
-    def _rules_out(self, others: Found, own: list[str]) -> bool:
+    def _can_skip_others(self, others: Found, own: list[str]) -> bool:
         """Tell whether the job is in its own queue, so that the others need no try.
 
         This takes a full scan, so it is checked only to avoid waiting for an
@@ -579,11 +579,11 @@ class Job(Generic[R_co]):
 
         def pause() -> float:
             waited = time.monotonic() - began
-            left = timeout_s - waited
-            if left <= 0:
+            remaining_s = timeout_s - waited
+            if remaining_s <= 0:
                 msg = f"job {self.id} has no result after {timeout_s:g} s"
                 raise TimeoutError(msg)
-            return min(max(waited / 10, 0.002), 0.5, left)
+            return min(max(waited / 10, 0.002), 0.5, remaining_s)
 
         return iter(pause, None)
 
