@@ -134,7 +134,7 @@ class Heartbeat:
                 status = self._process.poll() if self._process else None
                 if status is None:
                     continue
-                # A signal has killed it, or it has ended without an error.
+                # Restart the process if a signal killed it, or it ended without error.
                 if status <= 0:
                     self._start()
                 else:

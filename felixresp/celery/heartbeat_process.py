@@ -33,8 +33,8 @@ _INTERVAL_S = 1.0
 _LINGER_S = 10  # A connection without claims stays open for the next ones.
 _SETTLE_MAX = 100  # The most acks and nacks that are sent between two heartbeats.
 _NO_ENTRY = f"{2**63}-0"
-# The heartbeats must give up on a silent primary well within the 15 s for which a new
-# primary waits for them.
+# After a failover, the new primary keeps a claim for up to 15 s without a heartbeat. So
+# the heartbeats must give up on a silent old primary well before that.
 _TIMEOUTS: dict[str, Any] = {"socket_timeout": 5, "socket_connect_timeout": 2}
 
 
@@ -116,7 +116,7 @@ class Sender:
             time.sleep(0.01)
 
     def _is_flushed(self, queue: _Queue) -> bool:
-        """Tell whether the worker has ended, and these acks are sent or overdue."""
+        """Tell whether the worker has ended, and the queue's acks are sent or late."""
         waits_s = [
             _GIVE_BACK_S if one.is_silent else FLUSH_S for one in queue.unsettled.copy()
         ]

@@ -16,7 +16,7 @@ import kombu
 from kombu.transport.redis import Channel
 
 TESTED = "5.6", "5.7"  # As in setup.cfg.
-# The methods of kombu's Channel that transport.py overrides, with their named
+# The methods of kombu's Channel that transport.py overrides or calls, with their named
 # parameters.
 _METHODS = {
     "_brpop_read": "",

@@ -34,7 +34,7 @@ _SETTINGS = {
     "claims-follow": "connection",
     "follow-max-ms": CELERY_FOLLOW_MAX_MS,
     "disconnect-grace-ms": 5000,
-    # This applies after a restart, until a heartbeat arrives.
+    # How long a claim lasts after the server's restart, unless a heartbeat arrives.
     "visibility-timeout-ms": 5000,
     "learn-visibility": "no",
     "max-attempts": 5,

@@ -288,7 +288,7 @@ class Channel(redis.Channel):
             return
 
         count = min(self.qos.can_consume_max_estimate() or 1, _POLL_COUNT_MAX)
-        # Celery's setting worker_disable_prefetch replaces this method.
+        # Celery's setting worker_disable_prefetch shows as a replaced can_consume().
         if "can_consume" in vars(self.qos):
             count = 1
         block_ms = int((timeout or self.brpop_timeout or 1) * 1000)

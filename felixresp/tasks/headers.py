@@ -21,7 +21,7 @@ def encode_headers(job_id: str, headers: object) -> str:
 def decode_headers(job_id: str, text: str) -> dict[str, str]:
     """Parse the headers. Broken ones are dropped, and the job still runs.
 
-    This warns as the producer does, since that may have been any Redis or SQL client.
+    This warns of them too, since the producer may have been any Redis or SQL client.
     """
     try:
         headers = json.loads(text or "{}")

@@ -95,7 +95,7 @@ class Locator:
         found = self._at(self._place)
         if found is None and self._may_move:
             stream, ticket = self._place
-            # A job that comes due gets an entry ID above its ticket.
+            # A job that comes due gets an entry ID above its ticket (its scheduled ID).
             from_ticket = _cursor_at(int(ticket.partition("-")[0]))
             found = self._scan(stream, "all", from_ticket)
             found = found or self._scan(stream, "cancelling", "0")
