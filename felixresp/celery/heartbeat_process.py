@@ -126,10 +126,10 @@ class Sender:
         queue = self._queues.get((key, consumer))
         if queue is None:
             queue = self._queues[key, consumer] = _Queue(key, consumer, self._servers)
-            threading.Thread(target=self._serve, args=(queue,), daemon=True).start()
+            threading.Thread(target=self._send_loop, args=(queue,), daemon=True).start()
         return queue
 
-    def _serve(self, queue: _Queue) -> None:
+    def _send_loop(self, queue: _Queue) -> None:
         """Send one queue's heartbeats and acks, until it is idle or the worker ends."""
         pause_s = interval_s = min(_INTERVAL_S, self._timeout_s / 4)
         used_at = time.monotonic()
