@@ -44,11 +44,11 @@ class Isolation:
         self._last_attempts = 0  # That wait or run.
         self._last_ended_at = -math.inf
         self._pause_until = 0.0
-        self._pause: asyncio.TimerHandle | None = None  # Ends it at the latest.
+        self._pause_timer: asyncio.TimerHandle | None = None  # Ends it at the latest.
 
     def limit(self, free_slots: int) -> int:
         """Return how many jobs the next poll may take."""
-        if self._pause is not None:
+        if self._pause_timer is not None:
             return 0
         # More last attempts are likely, and all but one would be given back.
         return min(free_slots, 1) if self._has_just_ended() else free_slots
@@ -61,8 +61,8 @@ class Isolation:
         self._last_attempts += 1
         if now < self._pause_until:
             loop = asyncio.get_running_loop()
-            self._pause = loop.call_later(self._pause_until - now, self._resume)
-        return self._pause is not None
+            self._pause_timer = loop.call_later(self._pause_until - now, self._resume)
+        return self._pause_timer is not None
 
     def end(self) -> None:
         self._last_attempts -= 1
@@ -76,7 +76,7 @@ class Isolation:
         its shard may be down.
         """
         sources, polls_end_at = self.sources, time.monotonic() + POLL_GRACE_S
-        while self._pause is not None and not any(s.is_stopping for s in sources):
+        while self._pause_timer is not None and not any(s.is_stopping for s in sources):
             is_busy = sum(source.used_slots() for source in sources) > 1
             is_polling = any(source.requests for source in sources)
             if not (is_busy or (is_polling and time.monotonic() < polls_end_at)):
@@ -87,8 +87,8 @@ class Isolation:
         return time.monotonic() < self._last_ended_at + _SAME_PAUSE_S
 
     def _resume(self) -> None:
-        if self._pause is not None:
-            self._pause.cancel()
-            self._pause = None
+        if self._pause_timer is not None:
+            self._pause_timer.cancel()
+            self._pause_timer = None
             for source in self.sources:
                 source.wake()

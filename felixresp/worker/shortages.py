@@ -19,8 +19,8 @@ from felixresp.worker.client import Client, RedisError, is_transient
 
 FIRST_CHECK_S = 2.0
 _CHECK_S = 5.0
-_REFUSED_S = 3600.0  # The server is older, or the user lacks XOVERVIEW.
-_REPEAT_S = 300.0
+_CHECK_AFTER_REFUSAL_S = 3600.0  # The server is older, or the user lacks XOVERVIEW.
+_LOG_INTERVAL_S = 300.0
 
 
 class ShortageLog:
@@ -32,13 +32,13 @@ class ShortageLog:
     def note(self, reply: Any) -> float:
         """Log a reply to ASK_FULL, and return the seconds until the next check."""
         if isinstance(reply, Exception):
-            return _CHECK_S if is_transient(reply) else _REFUSED_S
-        if time.monotonic() < self._logged_at + _REPEAT_S:
+            return _CHECK_S if is_transient(reply) else _CHECK_AFTER_REFUSAL_S
+        if time.monotonic() < self._logged_at + _LOG_INTERVAL_S:
             return _CHECK_S
         try:
             shortages = read_shortages(reply)
         except ReplyError:
-            return _REFUSED_S
+            return _CHECK_AFTER_REFUSAL_S
         for one in advise(shortages, self._url):
             if not one.refuses_writes:
                 continue
