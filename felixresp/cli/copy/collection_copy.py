@@ -58,13 +58,15 @@ class CollectionCopy:
         in the source, or ``none``."""
 
         def copy_batch(keys: Sequence[bytes]) -> None:
-            old = read_collections(self._source, {k: types[k] for k in keys}, sizes)
-            new = read_collections(
-                self._target, {key: target_types[key] for key in old}, sizes
+            in_source = read_collections(
+                self._source, {k: types[k] for k in keys}, sizes
             )
-            stale = self._stale(old, new)
+            in_target = read_collections(
+                self._target, {key: target_types[key] for key in in_source}, sizes
+            )
+            stale = self._stale(in_source, in_target)
             self._notes.write({each.key: Note() for each in stale})
-            existing = [each.key for each in stale if each.key in new]
+            existing = [each.key for each in stale if each.key in in_target]
             checked(self._target.ask_all([("UNLINK", key) for key in existing]))
             self._write_small([each for each in stale if not each.first.cursor])
             for each in stale:
@@ -72,28 +74,30 @@ class CollectionCopy:
                     self._write_large(each)
 
         for batch in key_batches(list(types), sizes):
-            self._report.leave_refused(copy_batch, batch)
+            self._report.skip_refused(copy_batch, batch)
 
     def _stale(
-        self, old: Mapping[bytes, Collection], new: Mapping[bytes, Collection]
+        self,
+        in_source: Mapping[bytes, Collection],
+        in_target: Mapping[bytes, Collection],
     ) -> Sequence[Collection]:
         """Return the source's collections that must, and may, be written."""
-        notes = self._notes.of(list(old))
-        stale, adopted = [], {}
-        for key, collection in old.items():
+        notes = self._notes.of(list(in_source))
+        stale, already_equal = [], {}
+        for key, collection in in_source.items():
             note = notes.get(key)
-            if key not in new or (note is not None and note.half_done):
+            if key not in in_target or (note is not None and note.half_done):
                 stale.append(collection)
                 continue
-            existing = new[key].fingerprint()
+            existing = in_target[key].fingerprint()
             if existing == collection.content(self._pages(collection)).fingerprint():
                 if note is None or note.target != existing:
-                    adopted[key] = Note(existing, existing)
+                    already_equal[key] = Note(existing, existing)
             elif self._replace or (note and is_as_noted(existing, note.target)):
                 stale.append(collection)
             else:
-                self._report.leave(key, CHANGED)
-        self._notes.write(adopted)
+                self._report.skip(key, CHANGED)
+        self._notes.write(already_equal)
         return stale
 
     def _pages(self, collection: Collection) -> Iterator[Page]:
@@ -121,7 +125,7 @@ class CollectionCopy:
             try:
                 checked(list(islice(replies, len(sent))))
             except ReplyError as error:
-                self._report.leave(each.key, f"the target refused it: {error}")
+                self._report.skip(each.key, f"the target refused it: {error}")
             else:
                 fingerprint = each.content([page]).fingerprint()
                 written[each.key] = Note(fingerprint, fingerprint)

@@ -18,7 +18,7 @@ from felixresp.tools.queries.endpoint import Endpoint, is_gone
 HASH, LIST, SET, ZSET = COLLECTIONS = b"hash", b"list", b"set", b"zset"
 _SCANS = {HASH: "HSCAN", SET: "SSCAN", ZSET: "ZSCAN"}
 _PREFIX = b"#"
-_GONE = -2  # The expiry time of a key or field that does not exist.
+_MISSING = -2  # The expiry time of a key or field that does not exist.
 _SUM_MASK = 2**128 - 1
 
 # The arguments that add one member: (element,), (field, value) or (score, member).
@@ -77,26 +77,26 @@ class Content:
     def __init__(self, collection: Collection) -> None:
         self.count = 0
         self._kind = collection.kind
-        self._lasting = _hashed(collection.kind, collection.expire_ms)
+        self._persistent_sum = _hashed(collection.kind, collection.expire_ms)
         # Fields that expire: their sum, their number and the latest expiry.
-        self._expiring = self._expiring_count = self._latest_ms = 0
+        self._expiring_sum = self._expiring_count = self._latest_ms = 0
 
     def add(self, page: Page) -> None:
         for member in page.members:
             self.count += 1
             if self._kind == LIST:
-                self._lasting += _hashed(self.count, *member)
+                self._persistent_sum += _hashed(self.count, *member)
             elif self._kind == ZSET:  # Servers write scores differently, -0 too.
-                self._lasting += _hashed(repr(float(member[0]) + 0.0), member[1])
+                self._persistent_sum += _hashed(repr(float(member[0]) + 0.0), member[1])
             elif expire_ms := page.field_expiries.get(member[0]):
-                self._expiring += _hashed(expire_ms, *member)
+                self._expiring_sum += _hashed(expire_ms, *member)
                 self._expiring_count += 1
                 self._latest_ms = max(self._latest_ms, expire_ms)
             else:
-                self._lasting += _hashed(*member)
+                self._persistent_sum += _hashed(*member)
 
     def fingerprint(self) -> bytes:
-        sums = self._lasting & _SUM_MASK, self._expiring & _SUM_MASK
+        sums = self._persistent_sum & _SUM_MASK, self._expiring_sum & _SUM_MASK
         numbers = *sums, self._expiring_count, self._latest_ms
         return _PREFIX + b"%x %x %d %d" % numbers
 
@@ -109,10 +109,10 @@ def is_as_noted(now: bytes, noted: bytes) -> bool:
     """Whether a collection is unchanged, except for hash fields that have expired."""
     if now == noted or not is_collection_fingerprint(noted):
         return now == noted
-    lasting, _, count, latest_ms = now.split()
-    old_lasting, _, old_count, old_latest_ms = noted.split()
+    persistent, _, count, latest_ms = now.split()
+    old_persistent, _, old_count, old_latest_ms = noted.split()
     return (
-        lasting == old_lasting
+        persistent == old_persistent
         and int(count) < int(old_count)
         and int(latest_ms) <= int(old_latest_ms)
     )
@@ -136,7 +136,7 @@ def read_collections(
     replies = endpoint.ask_all(requests)
     found = {}
     for key, reply, expire_ms in zip(counts, replies[::2], replies[1::2], strict=True):
-        if not is_gone(reply) and checked([reply, expire_ms])[1] != _GONE:
+        if not is_gone(reply) and checked([reply, expire_ms])[1] != _MISSING:
             page = _page(types[key], 0, counts[key], reply)
             found[key] = Collection(endpoint, key, types[key], expire_ms, page)
     hashes = {key: each.first for key, each in found.items() if each.kind == HASH}
@@ -173,7 +173,7 @@ def _read_field_expiries(endpoint: Endpoint, pages: Mapping[bytes, Page]) -> Non
     keys = [key for key, fields in names.items() if fields]
     for key, times in zip(keys, checked(endpoint.ask_all(requests)), strict=True):
         page, expiries = pages[key], dict(zip(names[key], times, strict=True))
-        page.members = [each for each in page.members if expiries[each[0]] != _GONE]
+        page.members = [each for each in page.members if expiries[each[0]] != _MISSING]
         page.field_expiries = {name: ms for name, ms in expiries.items() if ms > 0}
 
 

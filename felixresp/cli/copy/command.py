@@ -50,7 +50,7 @@ _EPILOG = (
     " any key was skipped."
 ).format(*_PASSWORDS)
 _DUMP_MAX_BYTES = 64 * 2**20  # A larger DUMP would stall the source.
-_DROPPED = "ignored, as only the last --match counts: run once for each pattern"
+_IGNORED_MATCH = "ignored, as only the last --match counts: run once for each pattern"
 
 
 @interruptible_waits()
@@ -102,7 +102,9 @@ def parser() -> argparse.ArgumentParser:
     return result
 
 
-def _check(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> None:
+def _check_servers(
+    source: Endpoint, target: Endpoint, args: argparse.Namespace
+) -> None:
     for endpoint in (target,) if args.node_only else (source, target):
         if endpoint.is_felixresp and endpoint.is_shard:
             msg = f"{endpoint.name} is one shard of several: use the node's --port"
@@ -134,9 +136,9 @@ def _check(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> None
 
 
 def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
-    _check(source, target, args)
+    _check_servers(source, target, args)
     path = args.notes or _notes_path(source.name, target.name)
-    *dropped, pattern = (
+    *ignored_patterns, pattern = (
         text.encode("utf-8", "surrogateescape") for text in args.match or ["*"]
     )
     notes = Notes(path, source.name, target.name)
@@ -145,10 +147,14 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
         writes = SourceWrites(source, target)
         copy.run(pattern, writes)
         report_target_only(source, target, notes, copy.report, pattern)
-        others = source.other_databases()
+        other_dbs = source.other_databases()
         if source.shares_server_with(target):
-            others = [name for name in others if name != f"db{target.url.database}"]
-        writes_warning = writes.warning(is_whole_server=pattern == b"*" and not others)
+            other_dbs = [
+                name for name in other_dbs if name != f"db{target.url.database}"
+            ]
+        writes_warning = writes.warning(
+            is_whole_server=pattern == b"*" and not other_dbs
+        )
     except FatalError as error:
         msg = f"{error}; run the same command to resume"
         raise FatalError(msg) from None
@@ -158,19 +164,19 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
     finally:
         notes.close()
     report = copy.report
-    for other in dropped:
+    for other in ignored_patterns:
         if other != pattern:
-            report.warn(b"--match " + other, _DROPPED)
+            report.warn(b"--match " + other, _IGNORED_MATCH)
     print(f"{report.line() or 'no keys'}; notes for the next run are in {path}")
-    if others:
-        print(f"other databases of {source.name}, not copied: {', '.join(others)}")
+    if other_dbs:
+        print(f"other databases of {source.name}, not copied: {', '.join(other_dbs)}")
     for line in report.omitted():
         print(f"partly copied {line}")
     for line in report.warnings():
         print(f"warning: {line}")
     if writes_warning:
         print(f"warning: {writes_warning}")
-    for line in report.left():
+    for line in report.skipped():
         print(f"skipped {line}", file=sys.stderr)
     return 0 if report.is_whole else 1
 
@@ -210,11 +216,11 @@ class _Copy:
         for unseen in self._notes.unseen():
             keys = [key for key in unseen if matches(pattern, key)]
             types = self._types(self._source, keys)
-            gone = [key for key, kind in types.items() if kind == b"none"]
-            self._delete(gone, "deleted in the source, but modified in the target")
+            deleted = [key for key, kind in types.items() if kind == b"none"]
+            self._delete(deleted, "deleted in the source, but modified in the target")
 
     def _changed(self, keys: Sequence[bytes]) -> Sequence[bytes]:
-        self._notes.see(keys)
+        self._notes.mark_seen(keys)
         same = unchanged(self._source, self._target, self._notes.of(keys))
         self.report.count("keys", len(same))
         return [key for key in keys if key not in same]
@@ -227,9 +233,9 @@ class _Copy:
             key for key in keys if target_types[key] not in (b"none", types[key])
         }
         mismatched -= {key for key in mismatched if types[key] == b"none"}
-        gone = self._delete(list(mismatched), CHANGED)
-        target_types |= dict.fromkeys(gone, b"none")
-        mismatched.difference_update(gone)
+        deleted = self._delete(list(mismatched), CHANGED)
+        target_types |= dict.fromkeys(deleted, b"none")
+        mismatched.difference_update(deleted)
         keys = [key for key in keys if key not in mismatched]
         usage = self._source.ask_all([("MEMORY", "USAGE", key) for key in keys])
         sizes = {
@@ -238,14 +244,14 @@ class _Copy:
         }
         self.report.count("keys", len(keys))
         streams = [key for key in keys if types[key] == b"stream"]
-        self.report.leave_refused(self._copy_streams, streams)
+        self.report.skip_refused(self._copy_streams, streams)
         values, collections = {}, {}
         for key in keys:
             kind = types[key]
             if kind in self._paged_types:
                 collections[key] = kind
             elif reason := self._skip_reason(kind, sizes[key]):
-                self.report.leave(key, reason)
+                self.report.skip(key, reason)
             elif kind not in (b"stream", b"none"):
                 values[key] = kind
         self._values.copy(values, sizes, target_types)
@@ -271,7 +277,7 @@ class _Copy:
             try:
                 self._copy_stream(key, facts, new.get(key), notes.get(key))
             except ReplyError as error:
-                self.report.leave(key, str(error))
+                self.report.skip(key, str(error))
 
     def _copy_stream(
         self, key: bytes, old: StreamFacts, new: StreamFacts | None, note: Note | None
@@ -281,7 +287,7 @@ class _Copy:
             and (note.half_done or is_untouched(self._target, key, new, note.target))
         ):
             if not self._replace:
-                self.report.leave(key, CHANGED)
+                self.report.skip(key, CHANGED)
                 return
             self._target.ask("DEL", key)
             new = None
@@ -299,7 +305,7 @@ class _Copy:
         """Delete those target keys that are unchanged since an earlier run wrote them,
         and report the others as skipped. Return the keys that no longer exist."""
         types = self._types(self._target, keys)
-        gone: list[bytes] = []
+        deleted: list[bytes] = []
 
         def delete(batch: Sequence[bytes]) -> None:
             ours = self._deletable(batch, types)
@@ -310,13 +316,13 @@ class _Copy:
                 ]
                 checked(self._target.ask_all(requests))
                 self.report.count("keys deleted", len(existing))
-            gone.extend(ours)
+            deleted.extend(ours)
             for key in sorted(set(batch).difference(ours)):
-                self.report.leave(key, skip_reason)
+                self.report.skip(key, skip_reason)
 
-        self.report.leave_refused(delete, list(types))
-        self._notes.forget(gone)
-        return gone
+        self.report.skip_refused(delete, list(types))
+        self._notes.forget(deleted)
+        return deleted
 
     def _deletable(
         self, keys: Sequence[bytes], types: Mapping[bytes, bytes]
@@ -356,7 +362,7 @@ class _Copy:
             if not isinstance(kind, ReplyError):
                 types[key] = kind
             elif str(kind).startswith("NOPERM") and "key" in str(kind):
-                self.report.leave(key, f"no permission for it on {endpoint.name}")
+                self.report.skip(key, f"no permission for it on {endpoint.name}")
             else:
-                self.report.leave(key, f"{endpoint.name}: {kind}")
+                self.report.skip(key, f"{endpoint.name}: {kind}")
         return types

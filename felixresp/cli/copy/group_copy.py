@@ -85,7 +85,7 @@ class GroupCopy:
             self._target.ask("XGROUP", "RESUME", key, name)
         idle_ms = self._copy_pending(key, name, last, restored=restored)
         if self._target.is_felixresp and not both_felixresp:
-            self._check_leases(key, name, idle_ms)
+            self._warn_of_leases(key, name, idle_ms)
         if not restored:
             self._copy_letters(key, name, old)
         if both_felixresp and old.is_paused:
@@ -129,7 +129,7 @@ class GroupCopy:
                 return idle_ms
             start = b"(" + end
 
-    def _check_leases(self, key: bytes, name: bytes, idle_ms: int) -> None:
+    def _warn_of_leases(self, key: bytes, name: bytes, idle_ms: int) -> None:
         """Claims from Redis never expired, and the new group has learned no timeout.
         Running jobs are at risk with the default, or one that they have outlasted."""
         (reply,) = self._target.ask_all([("XGROUP", "CONFIG", "GET", key, name)])
@@ -239,9 +239,9 @@ class GroupCopy:
             missing += set(ids).difference(reply)
         entries = self._target.ask_all([("XRANGE", key, id_, id_) for id_ in missing])
         if any(entries):
-            self._report.leave(key, _NOT_CLAIMED)
-        if gone := entries.count([]):
-            self._report.count("pending without an entry", gone)
+            self._report.skip(key, _NOT_CLAIMED)
+        if deleted_count := entries.count([]):
+            self._report.count("pending without an entry", deleted_count)
 
     def _configure(self, key: bytes, name: bytes, old: GroupFacts) -> None:
         # The rule's default depends on the other settings, and should stay a default.
@@ -277,7 +277,7 @@ class GroupCopy:
         if rules is None or rules == (present or b""):
             return
         if not self._applies_key_rules(key, name):
-            self._report.leave(key, _NO_KEY_RULES)
+            self._report.skip(key, _NO_KEY_RULES)
         elif not restored:
             self._target.ask("XGROUP", "CONFIG", "SET", key, name, "key-rules", rules)
 
@@ -292,7 +292,7 @@ class GroupCopy:
         copied claims expired there."""
         if not self._target.is_felixresp:
             if old.letters:
-                self._report.leave(key, _NO_LETTERS)
+                self._report.skip(key, _NO_LETTERS)
             return
         in_source = self._letters(self._source, key, name) if old.letters else {}
         in_target = self._letters(self._target, key, name)
@@ -305,7 +305,7 @@ class GroupCopy:
                 options = *count, "REASON", letter[b"reason"], "FORCE"
                 requests.append(("XNACK", key, name, "FATAL", *ids, *options))
         if any(reply != 1 for reply in self._target.ask_all(requests)):
-            self._report.leave(key, "some of its dead letters could not be copied")
+            self._report.skip(key, "some of its dead letters could not be copied")
 
     def _letters(
         self, endpoint: Endpoint, key: bytes, name: bytes

@@ -109,7 +109,7 @@ class Notes:
         with self._db:
             self._db.executemany("REPLACE INTO copied VALUES (?, ?, ?, ?)", rows)
 
-    def see(self, keys: Sequence[bytes]) -> None:
+    def mark_seen(self, keys: Sequence[bytes]) -> None:
         """Record that the source still has these keys. Only the current run needs to
         know, so this is not committed on its own."""
         for batch, placeholders in _batches(keys):

@@ -20,24 +20,24 @@ def copy_libraries(
     source: Endpoint, target: Endpoint, notes: Notes, report: Report, *, replace: bool
 ) -> None:
     try:
-        old = _libraries(source)
+        in_source = _libraries(source)
     except ReplyError as error:
         report.omit(b"functions", f"the source does not list them: {error}")
         return
     noted = notes.libraries()
-    if not (old or noted):
+    if not (in_source or noted):
         return
     try:
-        new = _libraries(target)
+        in_target = _libraries(target)
     except ReplyError as error:
-        report.leave(b"functions", f"{target.name}: {error}")
+        report.skip(b"functions", f"{target.name}: {error}")
         return
     # Deletions first: a function may have moved to another library.
-    for name in (*(name for name in noted if name not in old), *old):
-        code, existing = old.get(name), new.get(name)
+    for name in (*(name for name in noted if name not in in_source), *in_source):
+        code, existing = in_source.get(name), in_target.get(name)
         is_ours = existing is None or noted.get(name) in (b"", digest(existing))
         if code != existing and not (is_ours or replace):
-            report.leave(b"library " + name, CHANGED)
+            report.skip(b"library " + name, CHANGED)
             continue
         try:
             if code is None and existing is not None:
@@ -49,7 +49,7 @@ def copy_libraries(
                 report.count("libraries written")
             notes.write_library(name, None if code is None else digest(code))
         except ReplyError as error:
-            report.leave(b"library " + name, f"the target refused it: {error}")
+            report.skip(b"library " + name, f"the target refused it: {error}")
 
 
 def _libraries(endpoint: Endpoint) -> Mapping[bytes, bytes]:

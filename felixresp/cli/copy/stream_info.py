@@ -294,17 +294,17 @@ def _read_key_rules(endpoint: Endpoint, key: bytes, name: bytes) -> bytes:
 def _count_finished(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> None:
     """Count for the groups with lanes. XINFO is sent again, right before each DESCRIBE,
     because entries may have come due since."""
-    laned = [
+    with_lanes = [
         (key, name, group)
         for key, stream in found.items()
         for name, group in stream.groups.items()
         if group.settings.get(b"key-field") or group.settings.get(b"priority-field")
     ]
     requests: list[Request] = []
-    for key, name, _ in laned:
+    for key, name, _ in with_lanes:
         requests += ("XINFO", "STREAM", key), ("XGROUP", "DESCRIBE", key, name)
     replies = endpoint.ask_all(requests)
-    for (*_, facts), *both in zip(laned, replies[::2], replies[1::2], strict=True):
+    for (*_, facts), *both in zip(with_lanes, replies[::2], replies[1::2], strict=True):
         if not any(map(is_gone, both)):
             stream, counts = map(pairs, checked(both))
             facts.in_lanes = counts[b"lag"] - counts[b"owed"]

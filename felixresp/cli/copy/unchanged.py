@@ -61,16 +61,17 @@ def _streams(
 ) -> AbstractSet[bytes]:
     """Return the streams that have no pending entries and match their notes."""
     try:
-        old, new = read_facts(list(notes), source, target)
+        in_source, in_target = read_facts(list(notes), source, target)
     except ReplyError:
         return set()  # The full copy reports which keys cause errors.
     return {
         key
-        for key, facts in old.items()
+        for key, facts in in_source.items()
         if facts.is_idle
         and facts.source_fingerprint() == notes[key].source
-        and key in new
-        and facts.iids <= new[key].iids  # Otherwise the full copy reports the loss.
-        and new[key].matches(notes[key].target)
-        and new[key].has_key_rules_of(facts)
+        and key in in_target
+        and facts.iids
+        <= in_target[key].iids  # Otherwise the full copy reports the loss.
+        and in_target[key].matches(notes[key].target)
+        and in_target[key].has_key_rules_of(facts)
     }

@@ -20,7 +20,7 @@ from felixresp.tools.queries.connection import Request, checked
 from felixresp.tools.queries.endpoint import Endpoint, is_gone
 
 _STRING = b"string"
-_GONE = -2  # PEXPIRETIME's reply for a key that has expired or been deleted.
+_NO_SUCH_KEY = -2  # PEXPIRETIME's reply for a key that has expired or been deleted.
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,24 +71,26 @@ class ValueCopy:
         in the source, or ``none``."""
 
         def copy_batch(keys: Sequence[bytes]) -> None:
-            old = _read(self._source, keys, types)
-            new = _read(self._target, keys, target_types)
+            in_source = _read(self._source, keys, types)
+            in_target = _read(self._target, keys, target_types)
             for key in keys:
-                if target_types[key] != b"none" and key not in new:
-                    old.pop(key, None)
-                    self._report.leave(
+                if target_types[key] != b"none" and key not in in_target:
+                    in_source.pop(key, None)
+                    self._report.skip(
                         key, "it exists in the target, but cannot be read"
                     )
-            self._write(old, new)
+            self._write(in_source, in_target)
 
         for batch in key_batches(list(types), sizes):
-            self._report.leave_refused(copy_batch, batch)
+            self._report.skip_refused(copy_batch, batch)
 
-    def _write(self, old: Mapping[bytes, _Value], new: Mapping[bytes, _Value]) -> None:
-        notes = self._notes.of(list(old))
+    def _write(
+        self, in_source: Mapping[bytes, _Value], in_target: Mapping[bytes, _Value]
+    ) -> None:
+        notes = self._notes.of(list(in_source))
         to_write = {}
-        for key, value in old.items():
-            note, existing = notes.get(key), new.get(key)
+        for key, value in in_source.items():
+            note, existing = notes.get(key), in_target.get(key)
             if existing is None or (note is not None and note.half_done):
                 to_write[key] = value
             elif existing.fingerprint == value.fingerprint or (
@@ -105,7 +107,7 @@ class ValueCopy:
             ):
                 to_write[key] = value
             else:
-                self._report.leave(key, CHANGED)
+                self._report.skip(key, CHANGED)
         self._notes.write(dict.fromkeys(to_write, Note()))
         replies = self._target.ask_all(
             [value.request(key) for key, value in to_write.items()]
@@ -113,7 +115,7 @@ class ValueCopy:
         for key, reply in zip(list(to_write), replies, strict=True):
             if isinstance(reply, ReplyError):
                 del to_write[key]
-                self._report.leave(key, f"the target refused it: {reply}")
+                self._report.skip(key, f"the target refused it: {reply}")
         self._notes.write(self._notes_for(to_write))
         self._report.count("values written", len(to_write))
 
@@ -152,7 +154,7 @@ def _read(
     return {
         key: _Value(types[key], data[key], expire_ms)
         for key, expire_ms in zip(keys, expiries, strict=True)
-        if isinstance(data[key], bytes) and expire_ms != _GONE
+        if isinstance(data[key], bytes) and expire_ms != _NO_SUCH_KEY
     }
 
 

@@ -69,7 +69,7 @@ def _preview(
 
 def _perform(server: Client, action: Action) -> None:
     terminal, total = Terminal(), number(action.selection.count)
-    with _stopping(action):
+    with _stopping_at_signal(action):
         for step in action.steps():
             try:
                 server.run(step)
@@ -83,7 +83,7 @@ def _perform(server: Client, action: Action) -> None:
 
 
 @contextmanager
-def _stopping(action: Action) -> Iterator[None]:
+def _stopping_at_signal(action: Action) -> Iterator[None]:
     """A signal lets the batch finish, so that each changed job gets its result. A
     second one does not wait. One that is ignored, as under nohup, stays so."""
     before = {signum: signal.getsignal(signum) for signum in _STOP_SIGNALS}

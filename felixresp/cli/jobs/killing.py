@@ -28,7 +28,7 @@ from felixresp.tools.queries.reports.workers import (
 from felixresp.tools.queries.text_replies import as_bytes
 
 WAIT_MS = 10_000
-_LOOK_S = 0.2
+_POLL_S = 0.2
 _WORKERS_SHOWN, _JOBS_SHOWN = 3, 10
 _COLUMNS = (
     Column("Queue", is_name=True),
@@ -48,9 +48,9 @@ def wait_for_kill(server: Client, change: JobChange) -> int:
     deadline_ms = clock.now_ms() + WAIT_MS
     while jobs := server.run(change.still_running()):
         if clock.now_ms() > deadline_ms:
-            print(*_not_ended(server, jobs), sep="\n", file=sys.stderr)
+            print(*_still_running_lines(server, jobs), sep="\n", file=sys.stderr)
             return 1
-        clock.sleep(_LOOK_S)
+        clock.sleep(_POLL_S)
     return 1 if change.kill_refusals else 0
 
 
@@ -64,16 +64,18 @@ def kill_hints(children: Sequence[Place]) -> Iterator[str]:
         yield f"and {number(len(children) - _JOBS_SHOWN)} more: {hint('workers')}"
 
 
-def _not_ended(server: Client, killed: Sequence[Job]) -> Iterator[str]:
+def _still_running_lines(server: Client, killed: Sequence[Job]) -> Iterator[str]:
     yield "Its code has not ended yet. The request stays in force."
     for name in sorted({job.consumer for job in killed})[:_WORKERS_SHOWN]:
         with suppress(ReplyError):  # The user may not list workers.
-            yield from _delay_on(server, name, killed)
+            yield from _worker_delay_lines(server, name, killed)
     yield "Restarting the worker ends it too, and gives its other jobs back."
     yield f"See what still runs: {hint('workers')}"
 
 
-def _delay_on(server: Client, name: bytes, killed: Sequence[Job]) -> Iterator[str]:
+def _worker_delay_lines(
+    server: Client, name: bytes, killed: Sequence[Job]
+) -> Iterator[str]:
     """Explain the delay on one worker. The server knows its jobs, not its processes."""
     (request,) = worker_requests([name], JOBS_MAX)
     reply = server.ask(*request)

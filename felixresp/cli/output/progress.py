@@ -37,14 +37,14 @@ class Report:
         counts = self.counts.items()
         return ", ".join(f"{what}: {number}" for what, number in counts if number)
 
-    def leave(self, key: bytes, why: str) -> None:
+    def skip(self, key: bytes, why: str) -> None:
         """Record that a key was skipped."""
         self._skipped_counts[why] += 1
         names = self._skipped.setdefault(why, [])
         if len(names) < SHOWN_MAX:
             names.append(key)
 
-    def leave_refused(
+    def skip_refused(
         self, act: Callable[[Sequence[bytes]], object], keys: Sequence[bytes]
     ) -> None:
         """Run ``act`` on all keys at once. If a server refuses, retry key by key and
@@ -54,9 +54,9 @@ class Report:
         except ReplyError as error:
             for key in keys:
                 if len(keys) > 1:
-                    self.leave_refused(act, [key])
+                    self.skip_refused(act, [key])
                 else:
-                    self.leave(key, str(error))
+                    self.skip(key, str(error))
 
     def omit(self, key: bytes, what: str) -> None:
         """Record that a key was copied without a part that cannot be copied."""
@@ -80,7 +80,7 @@ class Report:
     def is_whole(self) -> bool:
         return not self._skipped
 
-    def left(self) -> Iterator[str]:
+    def skipped(self) -> Iterator[str]:
         """Yield a line for each skipped key, with the reason."""
         for why, names in self._skipped.items():
             for name in names:

@@ -48,11 +48,13 @@ def _fit(columns: Sequence[Column], widths: Sequence[int], max_width: int) -> li
     names = [at for at, column in enumerate(columns) if column.is_name]
 
     def excess(name_max: int) -> int:
-        least = [
+        narrowed = [
             min(wide, name_max) if at in names else wide
             for at, wide in enumerate(fitted)
         ]
-        return sum(wide + len(_GAP) for wide in least if wide) - len(_GAP) - max_width
+        return (
+            sum(wide + len(_GAP) for wide in narrowed if wide) - len(_GAP) - max_width
+        )
 
     droppable = [at for at, column in enumerate(columns) if column.drop_order]
     for at in sorted(droppable, key=lambda at: -columns[at].drop_order):

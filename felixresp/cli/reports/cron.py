@@ -42,7 +42,7 @@ examples:
   felixresp cron run reports shop.daily_report
   felixresp cron run mail digest --yes
 """
-_PAGE, _NAMES = 500, 10
+_PAGE, _NAMES_SHOWN = 500, 10
 _FAILED = {"dead": "Died: ", "retrying": "Retrying: "}
 _COLUMNS = (
     Column("Queue", is_name=True),
@@ -147,18 +147,18 @@ def _table(rows: Sequence[CronRow], now: int) -> Iterator[str]:
 def _failures(rows: Sequence[CronRow]) -> Iterator[str]:
     """Yield why the last runs have failed, the dead ones first."""
     failed = [row for row in rows if row.last_state]
-    for row in sorted(failed, key=lambda row: row.last_state != "dead")[:_NAMES]:
+    for row in sorted(failed, key=lambda row: row.last_state != "dead")[:_NAMES_SHOWN]:
         yield f"\n{reports.schedule_name(row)} in {reports.queue_name(row.key)}"
         yield f"  {reports.last_failure(row)}"
         yield f"  Details: {hint('explain', row.key, row.last_group, row.last_id)}"
-    if len(failed) > _NAMES:
-        yield f"\nand {len(failed) - _NAMES:,} more: name a queue, or use --text"
+    if len(failed) > _NAMES_SHOWN:
+        yield f"\nand {len(failed) - _NAMES_SHOWN:,} more: name a queue, or use --text"
 
 
 def _run(server: Client, args: Namespace) -> int:
     key, name = os.fsencode(args.key), os.fsencode(args.name)
     rows, now = _schedules(server, name)
-    row = _only(_of_queue(rows, key), key, name)
+    row = _named_schedule(_of_queue(rows, key), key, name)
     if not (args.yes or args.json):
         print(*_table([row], now), reports.run_effect(row, now), sep="\n")
     if not confirmed("Run this schedule now?", args):
@@ -174,7 +174,7 @@ def _run(server: Client, args: Namespace) -> int:
     return 0
 
 
-def _only(rows: Sequence[CronRow], key: bytes, name: bytes) -> CronRow:
+def _named_schedule(rows: Sequence[CronRow], key: bytes, name: bytes) -> CronRow:
     found = [row for row in rows if row.name == name] or [
         row for row in rows if (b"task", name) in row.fields
     ]
@@ -184,7 +184,8 @@ def _only(rows: Sequence[CronRow], key: bytes, name: bytes) -> CronRow:
     msg += f": see {hint('cron list')}"
     if found:
         names = (
-            f"{shell_quoted(r.key)} {shell_quoted(r.name)}" for r in found[:_NAMES]
+            f"{shell_quoted(r.key)} {shell_quoted(r.name)}"
+            for r in found[:_NAMES_SHOWN]
         )
         msg = f"name one of the schedules: {', '.join(names)}"
     raise FatalError(msg)

@@ -133,13 +133,13 @@ def _text_notes(word: bytes, text: TextSearch) -> Iterator[str]:
         yield f"More than {QUEUE_ROWS} jobs match in {printable(one.name)}: {command}"
     if others := crowded[_HINTS_MAX:]:
         yield f"More also match in {some_queues(others)}."
-    if left := [one for one in queues if one.scans_left]:
-        yield f"The search stopped before the end of {some_queues(left)}."
+    if unfinished := [one for one in queues if one.scans_left]:
+        yield f"The search stopped before the end of {some_queues(unfinished)}."
     yield from without_history(queues)
-    if kept := [one for one in queues if one.has_history]:
-        last = max(kept, key=lambda one: one.history_ms)
-        since = timestamp(last.history_ms, text.now)
-        name = printable(last.name)
+    if with_history := [one for one in queues if one.has_history]:
+        shortest = max(with_history, key=lambda one: one.history_ms)
+        since = timestamp(shortest.history_ms, text.now)
+        name = printable(shortest.name)
         yield f"The shortest history, of {name}, goes back to {since} UTC."
     yield LIMITS
 

@@ -60,7 +60,9 @@ def add_parser(commands: Any) -> None:
 
 def _list(args: Namespace) -> int:
     survey, reports = run_with_resolver(_read(args.store))
-    rows = [_listed(s, survey, reports.get(s.id)) for s in sorted(survey.shards)]
+    rows = [
+        _describe_shard(s, survey, reports.get(s.id)) for s in sorted(survey.shards)
+    ]
     warnings = list(_warnings(rows, survey, reports, shared=is_url(args.store)))
     if args.json:
         print(json_line({"shards": rows, "warnings": warnings}))
@@ -84,9 +86,9 @@ async def _read(location: str) -> tuple[Survey, Mapping[int, Report]]:
         return await stored.survey(), await stored.read_reports()
 
 
-def _listed(shard: Shard, survey: Survey, report: Report | None) -> Listed:
+def _describe_shard(shard: Shard, survey: Survey, report: Report | None) -> Listed:
     alive = [each for each in survey.running.get(shard.id, ()) if not each.silent]
-    owner = next((_name(each.process) for each in alive if each.owns), None)
+    owner = next((_process_name(each.process) for each in alive if each.owns), None)
     names = {node: name for name, node in survey.names.items()}
     slots = range(shard.first_slot, shard.last_slot + 1)
     return Listed(
@@ -96,18 +98,18 @@ def _listed(shard: Shard, survey: Survey, report: Report | None) -> Listed:
         [db for db, slot in enumerate(DATABASE_SLOTS) if db and slot in slots],
         shard.place or None,
         owner,
-        sorted(_name(each.process) for each in alive if not each.owns),
+        sorted(_process_name(each.process) for each in alive if not each.owns),
         report.keys if report else None,
         report.rate if report and owner else None,
         {
-            _name(each.process): name
+            _process_name(each.process): name
             for each in alive
             if (name := names.get(node_of(each.process, shard.id)))
         },
     )
 
 
-def _name(process: Process) -> str:
+def _process_name(process: Process) -> str:
     return f"{process.host}:{process.port}" if process.port else f"process {process.id}"
 
 
@@ -143,7 +145,7 @@ def _warnings(
     for running in survey.running.values():
         for each in running:
             if not (each.process.supervised or each.silent):
-                yield f"{_name(each.process)} runs without --shards"
+                yield f"{_process_name(each.process)} runs without --shards"
     if any(survey.names.values()):
         for host, port in sorted(survey.unnamed()):
             yield (

@@ -94,21 +94,21 @@ def synchronize(sources: Sequence[Source]) -> bool:
     release cannot do that."""
     # An earlier router asks the wrong shard, which has no backup for this connection.
     # Neither has a shard that has just restarted, but then READ fails too.
-    able = [
+    supported = [
         source
         for source, reply in ask_together(sources, "PREPARE").items()
         if not (_is_unknown(reply) or str(reply).startswith(NO_BACKUP))
     ]
-    if len(able) < len(sources):
-        for source in able:
+    if len(supported) < len(sources):
+        for source in supported:
             start(source.client, f"{source.shard}/{len(sources)}")
         return False
     for _ in range(_ATTEMPTS):
         _prepare(sources)
         ask_together(sources, "PAUSE")
-        if not (lapsed := _unconfirmed(ask_together(sources, "RESUME"))):
+        if not (not_paused := _unconfirmed(ask_together(sources, "RESUME"))):
             return True
-    names = name_shards([sources.index(source) for source in lapsed]).decode()
+    names = name_shards([sources.index(source) for source in not_paused]).decode()
     msg = (
         f"the backup was not completed: in {_ATTEMPTS} attempts the shards were never"
         f" all paused at once (last not {names}); look for slow commands in SLOWLOG, or"

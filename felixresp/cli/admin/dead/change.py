@@ -188,7 +188,7 @@ def _named_letters(server: Client, queue: QueueGroup, args: Namespace) -> list[L
         if not found:
             missing = f"{queue_name(queue)} has no dead letter {printable(id_)}"
             if (missed := missed + 1) <= _EXPLAINED_MAX:
-                missing += _success(server, queue, id_)
+                missing += _success_note(server, queue, id_)
             if args.group is None or not is_entry_id(id_):
                 msg = f"nothing was changed: {missing}"
                 raise FatalError(msg)
@@ -197,7 +197,7 @@ def _named_letters(server: Client, queue: QueueGroup, args: Namespace) -> list[L
     return list(letters.values())
 
 
-def _success(server: Client, queue: QueueGroup, id_: bytes) -> str:
+def _success_note(server: Client, queue: QueueGroup, id_: bytes) -> str:
     """Say when the job succeeded, unless a later one with its ID is in the queue."""
     with suppress(AmbiguousID, ReplyError):
         job = server.run(find_job(queue.keys, queue.group, id_))

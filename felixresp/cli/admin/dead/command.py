@@ -6,8 +6,7 @@ from argparse import ArgumentParser
 from collections.abc import Mapping, Sequence
 
 from felixresp.cli.admin import entry
-from felixresp.cli.admin.dead import change as dead_change
-from felixresp.cli.admin.dead import listing as dead_list
+from felixresp.cli.admin.dead import change, listing
 from felixresp.cli.admin.invocation import run_nested
 from felixresp.cli.failures import Parser
 
@@ -24,9 +23,9 @@ def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
         " those that used up their attempts or failed permanently.",
     )
     commands = command.add_subparsers(required=True, metavar="COMMAND")
-    dead_list.add_parser(commands)
+    listing.add_parser(commands)
     entry.add_parser(commands)
-    dead_change.add_parsers(commands)
+    change.add_parsers(commands)
     return command, commands.choices
 
 

@@ -59,9 +59,9 @@ def letter_lines(
     terminal: Terminal, key: bytes, filter_: Filter, letters: Sequence[Letter], now: int
 ) -> Iterator[str]:
     """Yield a table, with the partitions and the matches of a text if there are any."""
-    first = 0 if any(one.stream != key for one in letters) else 1
+    first_column = 0 if any(one.stream != key for one in letters) else 1
     found = ["; ".join(map(str, matches(filter_, one))) for one in letters]
-    end = None if any(found) else -1
+    end_column = None if any(found) else -1
     calls = [task_call(one.fields or ()) for one in letters]
     columns = (
         Column("Partition", is_name=True),
@@ -86,7 +86,9 @@ def letter_lines(
         )
         for one, call, where in zip(letters, calls, found, strict=True)
     ]
-    yield from terminal.table(columns[first:end], [row[first:end] for row in rows])
+    yield from terminal.table(
+        columns[first_column:end_column], [row[first_column:end_column] for row in rows]
+    )
 
 
 def _fields(letter: Letter) -> str:
