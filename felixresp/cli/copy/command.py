@@ -170,6 +170,11 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
     print(f"{report.line() or 'no keys'}; notes for the next run are in {path}")
     if other_dbs:
         print(f"other databases of {source.name}, not copied: {', '.join(other_dbs)}")
+    _print_problems(report, writes_warning)
+    return 0 if report.is_whole else 1
+
+
+def _print_problems(report: Report, writes_warning: str) -> None:
     for line in report.omitted():
         print(f"partly copied {line}")
     for line in report.warnings():
@@ -178,7 +183,6 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
         print(f"warning: {writes_warning}")
     for line in report.skipped():
         print(f"skipped {line}", file=sys.stderr)
-    return 0 if report.is_whole else 1
 
 
 def _notes_path(*names: str) -> Path:
@@ -237,11 +241,7 @@ class _Copy:
         target_types |= dict.fromkeys(deleted, b"none")
         mismatched.difference_update(deleted)
         keys = [key for key in keys if key not in mismatched]
-        usage = self._source.ask_all([("MEMORY", "USAGE", key) for key in keys])
-        sizes = {
-            key: size if isinstance(size, int) else 0
-            for key, size in zip(keys, usage, strict=True)
-        }
+        sizes = self._source_sizes(keys)
         self.report.count("keys", len(keys))
         streams = [key for key in keys if types[key] == b"stream"]
         self.report.skip_refused(self._copy_streams, streams)
@@ -256,6 +256,14 @@ class _Copy:
                 values[key] = kind
         self._values.copy(values, sizes, target_types)
         self._collections.copy(collections, sizes, target_types)
+
+    def _source_sizes(self, keys: Sequence[bytes]) -> dict[bytes, int]:
+        """Return each key's MEMORY USAGE in the source, or 0 where it is unknown."""
+        usage = self._source.ask_all([("MEMORY", "USAGE", key) for key in keys])
+        return {
+            key: size if isinstance(size, int) else 0
+            for key, size in zip(keys, usage, strict=True)
+        }
 
     def _skip_reason(self, kind: bytes, size: int) -> str:
         """Return why a value cannot be copied, or an empty string if it can."""
@@ -282,10 +290,11 @@ class _Copy:
     def _copy_stream(
         self, key: bytes, old: StreamFacts, new: StreamFacts | None, note: Note | None
     ) -> None:
-        if new is not None and not (
+        may_overwrite = new is None or (
             note is not None
             and (note.half_done or is_untouched(self._target, key, new, note.target))
-        ):
+        )
+        if not may_overwrite:
             if not self._replace:
                 self.report.skip(key, CHANGED)
                 return

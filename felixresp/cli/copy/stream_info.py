@@ -270,10 +270,8 @@ def _describe_groups(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> 
         if is_gone(reply):
             continue
         description, facts = pairs(checked([reply])[0]), found[key].groups[name]
-        facts.letters, facts.is_paused = (
-            description[b"dead-letters"],
-            bool(description[b"paused"]),
-        )
+        facts.letters = description[b"dead-letters"]
+        facts.is_paused = bool(description[b"paused"])
         facts.settings = pairs(description[b"settings"])
         if (count := description.get(b"key-rules")) is not None:
             # Without rules, the user needs no permission for XGROUP KEYS.

@@ -79,14 +79,15 @@ class ValueCopy:
                     self._report.skip(
                         key, "it exists in the target, but cannot be read"
                     )
-            self._write(in_source, in_target)
+            self._write(self._stale(in_source, in_target))
 
         for batch in key_batches(list(types), sizes):
             self._report.skip_refused(copy_batch, batch)
 
-    def _write(
+    def _stale(
         self, in_source: Mapping[bytes, _Value], in_target: Mapping[bytes, _Value]
-    ) -> None:
+    ) -> dict[bytes, _Value]:
+        """Return the source's values that must, and may, be written."""
         notes = self._notes.of(list(in_source))
         to_write = {}
         for key, value in in_source.items():
@@ -108,6 +109,9 @@ class ValueCopy:
                 to_write[key] = value
             else:
                 self._report.skip(key, CHANGED)
+        return to_write
+
+    def _write(self, to_write: dict[bytes, _Value]) -> None:
         self._notes.write(dict.fromkeys(to_write, Note()))
         replies = self._target.ask_all(
             [value.request(key) for key, value in to_write.items()]

@@ -55,15 +55,19 @@ def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> 
     if not change.id:
         msg = f"nothing was changed: {printable(job.id)} is no longer {job.state}"
         raise FatalError(msg)
+    _print_outcome(change, args)
+    return wait_for_kill(server, change) if args.change == "kill" else 0
+
+
+def _print_outcome(change: JobChange, args: Namespace) -> None:
     for part, (_, error) in change.ending.failures.items():
         print(f"{NOT_ENDED[part]}: {printable(error.encode())}", file=sys.stderr)
     if args.json:
         print(json_line({"id": change.id}))
     else:
-        print(f"{printable(change.id)} {wording.done}.")
+        print(f"{printable(change.id)} {CHANGES[args.change].done}.")
         if args.change == "cancel" and change.running_children:
             print(*kill_hints(change.running_children), sep="\n")
-    return wait_for_kill(server, change) if args.change == "kill" else 0
 
 
 def _check_applies(change: str, job: Job, group: bytes) -> None:

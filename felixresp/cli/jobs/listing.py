@@ -89,13 +89,7 @@ def _list(server: Client, args: Namespace) -> int:
         msg = f"--count must be between 1 and {_COUNT_MAX}"
         raise FatalError(msg)
     queue, filter_ = named_queue(server, args), read_filter(args)
-    if filter_ and not args.state:
-        lists = [_search(server, queue, filter_, args.count + 1)]
-    else:
-        states = [args.state] if args.state else STATES
-        lists = [_scan(server, queue, one, filter_, args.count + 1) for one in states]
-    jobs = [job for some in lists for job in some[: args.count]]
-    has_more = any(len(some) > args.count for some in lists)
+    jobs, has_more = _find_jobs(server, queue, filter_, args)
     more = _MORE_MATCH if filter_ else _MORE
     if args.state == SUCCEEDED:
         more = _MORE_SUCCEEDED
@@ -116,6 +110,20 @@ def _list(server: Client, args: Namespace) -> int:
     if not (args.json or args.state or filter_):
         _mention_dead_letters(queue)
     return 0
+
+
+def _find_jobs(
+    server: Client, queue: QueueGroup, filter_: Filter, args: Namespace
+) -> tuple[list[Job], bool]:
+    """Return the jobs to list, and whether --count has left some out."""
+    if filter_ and not args.state:
+        lists = [_search(server, queue, filter_, args.count + 1)]
+    else:
+        states = [args.state] if args.state else STATES
+        lists = [_scan(server, queue, one, filter_, args.count + 1) for one in states]
+    jobs = [job for some in lists for job in some[: args.count]]
+    has_more = any(len(some) > args.count for some in lists)
+    return jobs, has_more
 
 
 def _explain_empty(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from argparse import Namespace
+from collections.abc import Iterator, Sequence
 
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import add_queue, named_queue, queue_name
@@ -15,7 +16,7 @@ from felixresp.text.formatting import counted, number, timestamp
 from felixresp.tools.display.explanations import pattern_line
 from felixresp.tools.display.keys import with_key
 from felixresp.tools.queries.bulk.action import STATES_OF
-from felixresp.tools.queries.bulk.survey import Summary, Survey
+from felixresp.tools.queries.bulk.survey import Group, Summary, Survey
 from felixresp.tools.queries.connection import Client
 
 _DESCRIPTION = (
@@ -67,12 +68,19 @@ def _run(server: Client, args: Namespace) -> int:
     if not (groups := summary.groups[:_SHOWN]):
         explain_no_match(summary.filter)
         return 0
+    print("", *_table(groups, args.state, queue.now), sep="\n")
+    if others := summary.count - sum(one.count for one in groups):
+        print(f"{number(others)} more are in other groups: filter with --text.")
+    return 0
+
+
+def _table(groups: Sequence[Group], state: str, now: int) -> Iterator[str]:
     columns = [
         Column("Jobs"),
         Column("Task", is_name=True),
-        Column("First due (UTC)" if args.state == "scheduled" else "Since (UTC)"),
+        Column("First due (UTC)" if state == "scheduled" else "Since (UTC)"),
     ]
-    has_reasons = args.state == "retrying" or any(one.pattern for one in groups)
+    has_reasons = state == "retrying" or any(one.pattern for one in groups)
     if has_reasons:
         columns += Column("Pattern", is_name=True), Column("Reason", is_name=True)
     rows = []
@@ -80,12 +88,9 @@ def _run(server: Client, args: Namespace) -> int:
         row = [
             number(group.count),
             printable(group.task) or "-",
-            timestamp(group.first, queue.now) if group.first else "-",
+            timestamp(group.first, now) if group.first else "-",
         ]
         if has_reasons:
             row += group.pattern_id, pattern_line(group) or "No reason given"
         rows.append(row)
-    print("", *Terminal().table(columns, rows), sep="\n")
-    if others := summary.count - sum(one.count for one in groups):
-        print(f"{number(others)} more are in other groups: filter with --text.")
-    return 0
+    return Terminal().table(columns, rows)

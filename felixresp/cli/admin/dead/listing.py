@@ -84,18 +84,7 @@ def _list(server: Client, args: Namespace) -> int:
 def _lines(server: Client, args: Namespace) -> Iterable[str]:
     terminal = Terminal()
     if args.key is None:
-        if args.job_key is not None:
-            msg = "--key selects within one queue: name that queue"
-            raise FatalError(msg)
-        if read_filter(server, args):
-            warn("the filters are ignored: name a queue to apply them")
-        options = "STATE", "dead", "SORT", "dead-letters", "COUNT", _GROUPS_MAX
-        if args.json:  # Its released lines are those of streams.
-            overview = read_overview(server.ask("XOVERVIEW", *options))
-            return _groups(terminal, overview, as_json=True)
-        lines = _groups(terminal, server.run(ask_queues(*options)), as_json=False)
-        others = [one for one in server.run(other_databases()) if one.dead_letters]
-        return chain(lines, database_lines(others, "dead list"))
+        return _all_queues_lines(terminal, server, args)
     queue = named_queue(server, args, or_own_stream=True)
     require_group(queue, "that could have dead letters")
     filter_ = read_filter(server, args)
@@ -105,6 +94,24 @@ def _lines(server: Client, args: Namespace) -> Iterable[str]:
         return (job_json(letter, filter_) for letter in letters)
     lines = _letters(terminal, server, queue, filter_, count)
     return chain(lines, _in_reasons(server, queue, filter_))
+
+
+def _all_queues_lines(
+    terminal: Terminal, server: Client, args: Namespace
+) -> Iterable[str]:
+    """Return the lines of ``dead list`` without a queue's name."""
+    if args.job_key is not None:
+        msg = "--key selects within one queue: name that queue"
+        raise FatalError(msg)
+    if read_filter(server, args):
+        warn("the filters are ignored: name a queue to apply them")
+    options = "STATE", "dead", "SORT", "dead-letters", "COUNT", _GROUPS_MAX
+    if args.json:  # Its released lines are those of streams.
+        overview = read_overview(server.ask("XOVERVIEW", *options))
+        return _groups(terminal, overview, as_json=True)
+    lines = _groups(terminal, server.run(ask_queues(*options)), as_json=False)
+    others = [one for one in server.run(other_databases()) if one.dead_letters]
+    return chain(lines, database_lines(others, "dead list"))
 
 
 def _in_reasons(server: Client, queue: QueueGroup, filter_: Filter) -> Iterator[str]:
