@@ -15,14 +15,16 @@ def on_connect(connection: Any) -> None:
     """Set a new connection up and ask to fail fast, as its ``redis_connect_func``."""
     connection.on_connect()
     connection.send_command("PING", FAIL_FAST, check_health=False)
-    with suppress(ResponseError):  # It counts even if the user lacks PING.
+    # The router notes the request even if the user may not run PING.
+    with suppress(ResponseError):
         connection.read_response()
 
 
 async def ask_to_fail_fast(connection: Any) -> None:
     """Ask to fail fast on an asyncio connection.
 
-    This is no ``redis_connect_func``: with asyncio, that warns from Python 3.14 on.
+    Call this directly: as a ``redis_connect_func`` of redis.asyncio, it causes a
+    warning from Python 3.14 on.
     """
     await connection.send_command("PING", FAIL_FAST, check_health=False)
     with suppress(ResponseError):

@@ -20,7 +20,8 @@ class GracePeriods:
 
     def __init__(self, is_stopping: Callable[[], bool]) -> None:
         self._is_stopping = is_stopping
-        self._grace_s: dict[asyncio.Timeout, float] = {}  # Of each waiting request.
+        # The grace period of each waiting request, by the timeout that can end it.
+        self._grace_s: dict[asyncio.Timeout, float] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     async def wait(self, request: Awaitable[T], grace_s: float) -> T:
@@ -29,6 +30,7 @@ class GracePeriods:
         self._grace_s[limit] = grace_s
         if self._timer is None:
             self._check_later()
+
         try:
             async with limit:
                 return await request
@@ -49,6 +51,7 @@ class GracePeriods:
     def _check(self) -> None:
         self._check_later()
         if self._is_stopping():
+            # The stop came after the previous check, so count from that check.
             last_check = asyncio.get_running_loop().time() - _CHECK_S
             for limit, grace_s in self._grace_s.items():
                 if limit.when() is None:

@@ -41,16 +41,18 @@ class Isolation:
 
     def __init__(self) -> None:
         self.sources: Sequence[JobSource] = ()
-        self._last_attempts = 0  # That wait or run.
+        self._last_attempts = 0  # How many last attempts are waiting or running.
         self._last_ended_at = -math.inf
         self._pause_until = 0.0
-        self._pause_timer: asyncio.TimerHandle | None = None  # Ends it at the latest.
+        # Set during a pause, and ends that pause when its time is up.
+        self._pause_timer: asyncio.TimerHandle | None = None
 
     def limit(self, free_slots: int) -> int:
         """Return how many jobs the next poll may take."""
         if self._pause_timer is not None:
             return 0
-        # More last attempts are likely, and all but one would be given back.
+        # Right after a last attempt, take one job at a time: more last attempts are
+        # likely, and all but one would be given back.
         return min(free_slots, 1) if self._has_just_ended() else free_slots
 
     def begin(self) -> bool:
@@ -72,8 +74,9 @@ class Isolation:
     async def wait_until_alone(self) -> None:
         """Wait for the other jobs, until the pause ends or the worker stops.
 
-        A blocked poll may still claim a job, which a crash would cost an attempt. But
-        its shard may be down.
+        Also wait for polls under way: one may still claim a job, which would lose an
+        attempt if the worker crashed. Only that wait has a short limit, because the
+        poll's shard may be down.
         """
         sources, polls_end_at = self.sources, time.monotonic() + POLL_GRACE_S
         while self._pause_timer is not None and not any(s.is_stopping for s in sources):

@@ -1,6 +1,7 @@
 """Log that the server's memory or disk is full.
 
-Workers ask now and then: it may be only producers or handlers that are refused.
+A worker asks the server now and then, because its own commands may still succeed while
+those of producers or handlers are refused.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from felixresp.worker.client import Client, RedisError, is_transient
 
 FIRST_CHECK_S = 2.0
 _CHECK_S = 5.0
-_CHECK_AFTER_REFUSAL_S = 3600.0  # The server is older, or the user lacks XOVERVIEW.
+# The server is too old for the check, or the user lacks permission for XOVERVIEW.
+_CHECK_AFTER_REFUSAL_S = 3600.0
 _LOG_INTERVAL_S = 300.0
 
 
@@ -35,10 +37,12 @@ class ShortageLog:
             return _CHECK_S if is_transient(reply) else _CHECK_AFTER_REFUSAL_S
         if time.monotonic() < self._logged_at + _LOG_INTERVAL_S:
             return _CHECK_S
+
         try:
             shortages = read_shortages(reply)
         except ReplyError:
             return _CHECK_AFTER_REFUSAL_S
+
         for one in advise(shortages, self._url):
             if not one.refuses_writes:
                 continue

@@ -18,6 +18,7 @@ _DEFAULTS: dict[signal.Signals, Any] = {
 }
 _running_workers: set[object] = set()
 _forking = threading.local()
+# The same signal within this time counts as a forwarded copy of the first.
 _FORWARDED_S = 1.0
 
 
@@ -52,7 +53,8 @@ def on_stop_signal(stop: Callable[[], None]) -> Iterator[None]:
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
         stop()
-        for other in _DEFAULTS.keys() - {number}:  # This needs no GIL.
+        # The default action ends the process even while a job holds the GIL.
+        for other in _DEFAULTS.keys() - {number}:
             signal.signal(other, signal.SIG_DFL)
 
     previous = {number: signal.signal(number, handle) for number in _DEFAULTS}
@@ -78,8 +80,11 @@ def independent_children(worker: object) -> Iterator[None]:
 
 
 def disregard_signals() -> None:
-    """Survive SIGTERM, SIGINT and the signals that are ignored now, but with a handler:
-    the programs that a job starts would inherit SIG_IGN."""
+    """Survive SIGTERM, SIGINT and the signals that are currently ignored.
+
+    This installs an empty handler, because the programs that a job starts would inherit
+    SIG_IGN.
+    """
     for number in signal.valid_signals() - {signal.SIGPIPE, signal.SIGXFSZ}:
         if number in _DEFAULTS or signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, _disregard)
@@ -90,7 +95,8 @@ def _disregard(*_: object) -> None:
 
 
 def _before_fork() -> None:
-    # Python drops a signal that reaches the child before the handlers are reset.
+    # Block the stop signals across the fork: Python would drop one that reaches the
+    # child before its handlers are reset.
     if _running_workers:
         _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _DEFAULTS)
 
@@ -103,6 +109,7 @@ def _restore_mask() -> None:
 def _reset_child() -> None:
     if not hasattr(_forking, "mask"):
         return
+
     _running_workers.clear()
     signal.set_wakeup_fd(-1)
     for number in signal.valid_signals():
@@ -110,9 +117,11 @@ def _reset_child() -> None:
             signal.signal(number, signal.SIG_DFL)
     for number, default in _DEFAULTS.items():
         signal.signal(number, default)
+
     # On Python 3.11 a child of an executor's thread tries to join that thread at its
     # end, and so exits with status 1.
     getattr(thread, "_threads_queues", {}).clear()
+
     _restore_mask()
 
 
