@@ -13,7 +13,7 @@ from types import FrameType
 
 # Sent by a closing terminal and by log rotation tools.
 _IGNORED_SIGNALS = ("SIGHUP", "SIGUSR1", "SIGUSR2")
-# Read before main() ignores that signal in any case.
+# nohup ignores SIGHUP. Check at import, because main() then ignores it in any case.
 STARTED_WITH_NOHUP = (
     hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
 )
@@ -41,7 +41,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         from felixresp.cli import demo  # noqa: PLC0415
 
         signal.signal(signal.SIGHUP, signal.SIG_DFL)
-        signal.signal(signal.SIGINT, signal.default_int_handler)  # For its cleanup.
+        # Ctrl-C must raise an exception, so that the demo cleans up.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
         return demo.run()
     from felixresp import app  # noqa: PLC0415  # --help and --version need no server.
     from felixresp.config import Settings  # noqa: PLC0415

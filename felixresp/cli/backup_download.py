@@ -12,7 +12,9 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.clock import SystemClock, seconds
 from felixresp.tools.queries.connection import Client, packed
 
-POLL_S = 0.02  # The longest polling interval, as while a checkpoint is written.
+# The longest pause between requests while the server has nothing to send, as during a
+# checkpoint.
+POLL_S = 0.02
 PATIENCE_S = 30.0  # How long a server that is briefly unavailable is asked.
 NO_BACKUP = "There is no backup"
 UPGRADE = (
@@ -20,7 +22,8 @@ UPGRADE = (
     " upgrade all nodes, or use pg_dump --schema='felixresp*'"
 )
 _ENDED = re.compile(r"The backup was ended \((.*)\): ")
-_DAMAGE = "restore a backup"  # In each report of damage, which a retry would meet too.
+# Every error about damaged data has this text. A retry would meet the same damage.
+_DAMAGE = "restore a backup"
 _EACH_SHARD = "each shard has a BACKUP"  # A router's refusal.
 
 
@@ -34,7 +37,8 @@ class Source(NamedTuple):
         reason = str(error)
         if ended := _ENDED.match(reason):
             reason = ended[1]
-        elif reason.startswith(NO_BACKUP):  # A router has reconnected.
+        elif reason.startswith(NO_BACKUP):
+            # The backup was lost with a router's connection to the shard.
             reason = "the server has restarted or failed over"
         elif reason.startswith(_EACH_SHARD):
             reason = UPGRADE
@@ -45,13 +49,14 @@ class Source(NamedTuple):
 
 def start(server: Client, word: str = "START") -> None:
     if isinstance(reply := ask_patiently(server, word), ReplyError):
-        if str(reply).startswith(_EACH_SHARD):  # Although BACKUP SHARDS named none.
+        # The node has several shards, although BACKUP SHARDS listed none.
+        if str(reply).startswith(_EACH_SHARD):
             raise FatalError(UPGRADE)
         raise reply
 
 
 def ask_patiently(server: Client, word: str) -> object:
-    """The reply to BACKUP, or its error, after a failover or a split has ended."""
+    """Return the reply to BACKUP, or its error. Retry during a failover or a split."""
     give_up_s = seconds() + PATIENCE_S
     while True:
         (reply,) = server.ask_all([("BACKUP", word)])
@@ -61,7 +66,7 @@ def ask_patiently(server: Client, word: str) -> object:
 
 
 def ask_together(sources: Sequence[Source], word: str) -> dict[Source, Any]:
-    """The replies to BACKUP, or their errors, in the time of one round trip."""
+    """Send BACKUP to all sources at once, and return their replies or errors."""
     replies = {}
     for source in sources:
         with _reporting(source):
@@ -92,6 +97,7 @@ def chunks(sources: Sequence[Source]) -> Iterator[tuple[Source, bytes]]:
                 pause_s = 0.0
                 report.count("bytes", len(chunk))
                 yield source, chunk
+
         sources = [source for source in sources if replies[source] != b""]
         if sources and not any(replies.values()):
             pause_s = min(2 * pause_s + 0.001, POLL_S)

@@ -47,7 +47,8 @@ class Flag:
         """Whether the argument is this flag's next value."""
         flag = _FLAG.fullmatch(arg)
         if self.name in SECRET_SETTINGS and not self.values:
-            # An empty shell variable must not make the next flag the password.
+            # A password may begin with dashes. But if it is missing, as with an empty
+            # shell variable, the next flag must not become the password.
             return not (flag and (_is_setting(flag[1].lower()) or arg in _ACTIONS))
         dashed = _WRONG_DASH.match(arg)
         if flag or (dashed and dashed[1] in SETTINGS):
@@ -95,8 +96,10 @@ class CommandLine:
                 self.mistakes.append(f"argument {flag.position} has unmatched quotes")
                 return
             self._args.extendleft((flag.position, os.fsdecode(a)) for a in args[::-1])
+
         while self._args and flag.takes(self._args[0][1]):
             flag.values.append(self._args.popleft()[1])
+
         if not _is_setting(flag.name) or not (flag.values or _is_listed(flag.name)):
             self.mistakes.append(self._unknown(flag))
         elif not flag.values and flag.name != "save":

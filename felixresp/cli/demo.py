@@ -81,6 +81,7 @@ class Timeline:
         assert process.stdout is not None
         reader = threading.Thread(target=self._read_events, args=(name, process.stdout))
         reader.start()
+
         try:
             self.check(name, "polling", [""])
             yield process.pid
@@ -120,6 +121,7 @@ def run() -> int:
         return 1
     except KeyboardInterrupt:
         return 130
+
     timeline.log("Nothing was lost and nothing is left over")
     return 0
 
@@ -132,9 +134,11 @@ def _kill_a_worker(timeline: Timeline, call: Call, alice: int) -> None:
     for number in range(ORDERS):
         call("XADD", STREAM, "*", "order", number)
     ids = [text(entry) for entry in items(call("EXEC"))]
+
     held, others = ids[: ORDERS // 2], ids[ORDERS // 2 :]
     timeline.check("alice", "received", held)
     timeline.check("bob", "acknowledged", others)
+
     timeline.log(f"SIGKILL to alice (pid {alice}) with {len(held)} orders running")
     os.kill(alice, signal.SIGKILL)
     timeline.check("bob", "acknowledged", held)
@@ -148,10 +152,12 @@ def _dead_letter_a_job(timeline: Timeline, call: Call) -> str:
     timeline.log(f"Visibility timeout for this job: {POISON_VISIBILITY_MS} ms")
     poison = text(call("XADD", STREAM, "*", "order", "poison"))
     timeline.check("bob", "failed", [poison] * ATTEMPTS_MAX)
+
     pause = threading.Event()
     tries = int(STEP_MAX_S / 0.05)
     while call("XDLQ", "LEN", STREAM, GROUP) != 1 and (tries := tries - 1):
         pause.wait(0.05)
+
     timeline.log(f"It is in the dead-letter queue. XDLQ LIST {STREAM} {GROUP}:")
     letters = [mapping(letter) for letter in items(call("XDLQ", "LIST", STREAM, GROUP))]
     for name, content in letters[0].items() if letters else ():
@@ -159,6 +165,7 @@ def _dead_letter_a_job(timeline: Timeline, call: Call) -> str:
     expect("dead letters", [letter.get("id") for letter in letters], [poison])
     expect("the cause", letters[0].get("cause"), "attempts")
     expect("the attempts", letters[0].get("attempts"), str(ATTEMPTS_MAX))
+
     _set_visibility_timeout(call, VISIBILITY_MS)
     after = text(call("XADD", STREAM, "*", "order", "the next one"))
     timeline.check("bob", "acknowledged", [after])
@@ -190,8 +197,10 @@ def work(port: int, name: str, kind: str) -> None:
     poll = ("XREADGROUP", "GROUP", GROUP, name, "COUNT", ORDERS // 2, "BLOCK", 0)
     request = packed((*poll, "STREAMS", STREAM, ">"))
     attempts: Counter[str] = Counter()
+
     client.send(request)
     print("polling", flush=True)
+
     while True:
         (reply,) = checked(client.receive(1))
         ((_, entries),) = reply

@@ -59,7 +59,7 @@ def warn(reason: object) -> None:
 
 
 def note(*lines: str) -> None:
-    """Print to standard error what an answer leaves out, after that answer."""
+    """Print notes on what the output leaves out: to stderr, after that output."""
     sys.stdout.flush()
     with suppress(OSError):
         for line in lines:
@@ -81,11 +81,12 @@ def raise_on_signals() -> None:
 
 
 def end_by_signal(number: int) -> None:
-    """End by the signal that has stopped the command.
+    """End the process by the signal that has stopped the command.
 
-    After any exit status, even 130, a shell's loop would go on with its next command.
+    A shell's loop stops only for a signal. After any exit status, even 130, it would go
+    on with its next command.
     """
-    with suppress(OSError):  # Ctrl-C ends a pipe's reader too.
+    with suppress(OSError):  # Ctrl-C also ends the program that reads our stdout.
         sys.stdout.flush()
     signal.raise_signal(number)
 
@@ -94,6 +95,7 @@ def guarded(run: Callable[[], int]) -> int:
     """Call ``run`` and return its exit status, or turn its exception into one."""
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
+
     try:
         try:
             return run()

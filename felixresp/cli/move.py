@@ -47,15 +47,19 @@ async def _move(source: str, target: str, store_allow: str) -> str:
         old, old_keys = open_store(source, store_allow, must_exist=True)
     except Sharded:
         return _summary(*await transfer.move(source, target, store_allow))
+
     with closing(old):
         if not has_data(old_keys):
             msg = f"{old.place} has no data"
             raise StoreError(msg)
         with filling_one(target, store_allow) as (new, new_keys):
+            # The records are read from the checkpoint, so take one first: changes that
+            # are only in the journal would be left behind.
             checkpoint(old)
             with old.image.reader() as records:
                 fill(new, new_keys, records, old_keys.ledger.next_number)
             not_moved = old.load_settings() if isinstance(old, SharedStore) else {}
+
     count = sum(len(database) for database in old_keys.databases)
     return _summary(count, old.place, new.place, not_moved)
 

@@ -58,10 +58,11 @@ def open_store(
     must_exist: bool = False,
     check_target: TargetCheck | None = None,
 ) -> tuple[CheckpointedStore, Keyspace]:
-    """Without a ``shard``, raises Sharded where there are several."""
+    """Open and load a store. Without a ``shard``, raises Sharded if it has several."""
     if must_exist and not is_url(location) and not Path(location).is_dir():
         msg = f"there is no directory {location}"
         raise StoreError(msg)
+
     settings = settings_for(location, store_allow)
     store, keyspace = choose_store(settings, shard), Keyspace(settings)
     store.check_target = check_target
@@ -86,8 +87,8 @@ def has_data(keys: Keyspace) -> bool:
 def fill(
     store: CheckpointedStore, keys: Keyspace, records: Reader, next_number: int
 ) -> None:
-    """Write ``records`` to an empty store. All their numbers are below
-    ``next_number``."""
+    """Write ``records`` to an empty store. The internal numbers of their values and
+    groups must all be below ``next_number``."""
     # Keys deleted from the target may have had the same numbers as the new keys, so
     # their leftover records must be purged first.
     keys.ledger.know_number(next_number - 1)

@@ -79,6 +79,7 @@ def check_ready(argv: Sequence[str], environment: Mapping[str, str]) -> None:
     """Probe the server that the arguments name. Raises NotReady."""
     args = parser().parse_args(argv)
     timeout_s = min(max(0.001, args.timeout), _TIMEOUT_MAX_S)
+
     try:
         if not (args.live or args.ready):
             _check_port(ServerUrl.parse(server_url(args, environment)), timeout_s)
@@ -107,7 +108,7 @@ def _check_port(url: ServerUrl, timeout_s: float) -> None:
 
 
 def _node_url(environment: Mapping[str, str]) -> str:
-    """A node without routers has only its redirect-port."""
+    """Return the URL of the local node: its redirect-port if it has no routers."""
     port = environment.get("FELIX_REDIRECT_PORT")
     if port and environment.get("FELIX_ROUTERS") == "0":
         return own_url({**environment, "FELIX_PORT": port})
@@ -115,10 +116,11 @@ def _node_url(environment: Mapping[str, str]) -> str:
 
 
 def _ask_node(url: ServerUrl, timeout_s: float) -> str:
-    """Why the node is not ready; empty if it is. Raises unless it is alive."""
+    """Return why the node is not ready, or "" if it is. Raises unless it is alive."""
     if not IS_LINUX:
         msg = "--live and --ready need Linux; use felixresp ping without them"
         raise NotReady(msg)
+
     deadline_s, silent = seconds() + timeout_s, ""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         sock.bind("")  # The kernel picks a name, for the answer.
@@ -128,6 +130,7 @@ def _ask_node(url: ServerUrl, timeout_s: float) -> str:
                 " --ready must run beside the server, which must be 0.4.0 or newer"
             )
             raise NotReady(msg)
+
         sock.settimeout(timeout_s)
         sock.send(b"?")
         with suppress(TimeoutError):
@@ -137,12 +140,13 @@ def _ask_node(url: ServerUrl, timeout_s: float) -> str:
                 if is_live:
                     return text
                 silent = f" from {text}"
+
     msg = f"no reply{silent} within {timeout_s:g} s"
     raise NotReady(msg)
 
 
 def _local_addresses(url: ServerUrl) -> Iterator[object]:
-    """What a server on this machine may have bound, to be reached at the URL."""
+    """Yield the addresses that a local server may have bound to serve this URL."""
     if url.scheme == "unix":
         yield url.path
         return

@@ -43,7 +43,9 @@ def run(argv: Sequence[str]) -> int:
     require_posix("`felixresp repair`")
     if is_url(args.directory):
         return fail(_NO_URL)
-    raise_on_signals()  # So that the copy is removed.
+
+    # Signals become exceptions, so that the unfinished repaired copy is removed.
+    raise_on_signals()
     progress = Report()
     try:
         with prepared(Path(args.directory), progress.count) as repair:
@@ -58,14 +60,17 @@ def _finish(repair: Repair, args: Namespace) -> int:
     if not (lines := repair.lines()):
         print(f"{args.directory} is intact; nothing was changed")
         return 0
+
     print(*lines, sep="\n")
     if repair.is_lossless:
         print("all data can be kept")
+
     if args.dry_run:
         print("dry run: nothing was changed")
         return 0
     if not (args.yes or _is_confirmed(f"Repair {args.directory}?")):
         return fail("nothing was changed; answer yes, or pass --yes")
+
     kept = ", ".join(map(str, repair.install()))
     print(f"repaired {args.directory}; the damaged files and this report are in {kept}")
     return 0

@@ -40,7 +40,8 @@ def run(argv: Sequence[str]) -> int:
 async def _restore(path: Path, target: str, store_allow: str) -> str:
     if path.is_dir():
         return f"restored {path} to {await transfer.restore(path, target, store_allow)}"
-    check_head(path)  # A mistyped name leaves the target alone.
+    # Check the file first, so that a mistyped name leaves the target alone.
+    check_head(path)
     with filling_one(target, store_allow) as (store, keys):
         backup = BackupFile(path)
         fill(store, keys, backup.reader(), backup.next_number)

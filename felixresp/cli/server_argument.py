@@ -34,18 +34,22 @@ def server_url(args: Namespace, environment: Mapping[str, str]) -> str:
 
 
 def parse_with_server(parser: ArgumentParser, argv: Sequence[str]) -> Namespace:
-    """Parse for a command with ``--url`` whose own arguments are optional, so that
-    only its scheme tells a URL from a name. With ``--url`` or after ``--``, it is a
-    name."""
+    """Parse the arguments, taking the first one that has a URL's scheme as the server.
+
+    This is for commands whose own arguments are optional. If ``--url`` is given, or
+    after ``--``, such an argument is an ordinary name.
+    """
     args = list(argv)
     if not any(arg.partition("=")[0] == "--url" for arg in args):
         for at, arg in enumerate(args[: args.index("--")] if "--" in args else args):
             if is_server_url(arg) and not (at and _takes_value(parser, args[at - 1])):
                 args[at] = f"--url={arg}"
                 break
+
     parsed: Namespace
     if "--" in args and not _has_names(parser, args[: args.index("--")]):
-        parsed = parser.parse_args(args)  # The other method would drop this "--".
+        # parse_intermixed_args() would drop this "--".
+        parsed = parser.parse_args(args)
     else:
         parsed = parser.parse_intermixed_args(args)
     return parsed
@@ -60,6 +64,6 @@ def _has_names(parser: ArgumentParser, args: Sequence[str]) -> bool:
 
 
 def _takes_value(parser: ArgumentParser, arg: str) -> bool:
-    """Whether ``arg`` is a flag, and no switch."""
+    """Whether ``arg`` is a flag that takes a value."""
     is_flag = arg.startswith("--") and "=" not in arg
     return is_flag and parser.get_default(arg[2:].replace("-", "_")) is not False

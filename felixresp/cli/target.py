@@ -1,7 +1,8 @@
-"""The store that ``restore`` or ``move`` fills. It serves all of the data, or nothing.
+"""The store that ``restore`` or ``move`` fills.
 
-It is marked as unfinished once it is known to be empty, and until the tool succeeds.
-Another run deletes what a failed one has left.
+The store is marked as unfinished once it is known to be empty, and until the tool
+succeeds, so that no server starts on a part of the data. Another run deletes what a
+failed one has left.
 """
 
 from __future__ import annotations
@@ -21,22 +22,25 @@ Opened = tuple[CheckpointedStore, Keyspace]
 
 
 class Target:
-    """All of it raises StoreError."""
+    """A store that is being filled. All methods raise StoreError."""
 
     def __init__(self, location: str, store_allow: str) -> None:
         settings = settings_for(location, store_allow)
         self.location = location
         self.place = postgresql_address(settings).shown if settings.store else location
         self._store_allow = store_allow
+        # Each shard's commit number at opening. The marker records these, so that a
+        # later run can tell whether a server has written to the store since.
         self._commits: dict[int, int] = {}
         self._marker = open_marker(settings)
 
     def open(self, shard: Shard | None) -> Opened:
-        """Open it, unless it has data that is not from an unfinished run."""
+        """Open the store, unless it has data that is not from an unfinished run."""
         check = partial(self._check, shard.id if shard else 0)
         return open_store(self.location, self._store_allow, shard, check_target=check)
 
     def open_empty(self, shard: Shard | None) -> Opened:
+        """Open the store, and delete what an unfinished run has left in it."""
         store, keys = self.open(shard)
         if not has_data(keys):
             return store, keys
@@ -45,7 +49,7 @@ class Target:
         return self.open(shard)
 
     def begin(self) -> None:
-        """After all its shards have been opened."""
+        """Mark the store as unfinished. Call this after all shards have been opened."""
         self._marker.write(self._commits)
 
     def finish(self) -> None:
@@ -76,7 +80,11 @@ def filling_one(location: str, store_allow: str) -> Iterator[Opened]:
                 " and split it afterwards with felixresp shards grow"
             )
             raise StoreError(msg) from None
-        with closing(store):  # A server that stands by takes over when it closes.
+
+        # A standby server takes over when the store closes, so remove the marker before
+        # that.
+        with closing(store):
+            # Mark first: after a crash, a server would start on unmarked, partial data.
             target.begin()
             yield store, keys
             target.finish()

@@ -37,6 +37,7 @@ def run(argv: Sequence[str]) -> int:
         return fail(f"the dashboard needs more packages: {hint}")
     if may_hold_password(args.listen):
         return fail("--listen takes an address, such as 127.0.0.1")
+
     for url in args.url:
         if not is_server_url(url):
             args.public_url = url
@@ -44,8 +45,10 @@ def run(argv: Sequence[str]) -> int:
             parser().error("name the server only once")
         else:
             args.server = url
+
     if not args.demo:
         return _serve(args.server or _default_server(), args)
+
     if args.server:
         parser().error("--demo starts a server of its own: leave out the URL")
     require_posix("the demo")
@@ -82,7 +85,11 @@ def _serve(server: str, args: argparse.Namespace) -> int:
 
 
 def _default_server() -> str:
-    """The variable may hold a password for the other tools; here people sign in."""
+    """Return the default server's URL, without any password.
+
+    FELIXRESP_URL may hold a password for the other tools, but the dashboard's users
+    sign in themselves.
+    """
     url = os.environ.get(URL_VARIABLE) or own_url(os.environ)
     url = re.sub(r"(?<=://)([^:/@]*):[^/?#]*@", r"\1@", url, count=1)
     return re.sub(r"(?<=[?&])password=[^&]*&?", "", url)

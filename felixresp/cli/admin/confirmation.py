@@ -15,13 +15,14 @@ def add_yes(parser: ArgumentParser) -> None:
 
 
 def confirmed(question: str, args: Namespace) -> bool:
-    """Raises FatalError if there is nobody to ask."""
+    """Return whether the user agrees. Raises FatalError if there is nobody to ask."""
     if args.yes:
         return True
     if args.json or not sys.stdin.isatty():
         flags = "--yes or --dry-run" if "dry_run" in args else "--yes"
         msg = f"cannot ask for confirmation: pass {flags}"
         raise FatalError(msg)
+
     try:
         answer = input(f"{question} [y/N] ")
     except EOFError:

@@ -23,6 +23,7 @@ def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
     if steps.progress:
         yield ""
         yield from terminal.paragraph(f"Progress: {printable(steps.progress)}")
+
     if steps.latest:
         columns = [
             Column(name, is_name=True) for name in ("Step", "Kind", "Reached", "Ended")
@@ -40,11 +41,13 @@ def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
         yield from terminal.table(columns, rows)
         if more := steps.count - len(rows):
             yield f"and {counted(more, 'earlier step')}"
+
     for step in steps.latest:
         if text := wait_end(step, now):
             yield text
         if step.error is not None:
             yield f"“{printable(step.name)}” failed: {reason_line(step.error)}"
+
     if steps.join:
         yield ""
         yield from _children(terminal, steps.join)
@@ -59,6 +62,7 @@ def _ended(step: Step) -> str:
 def _children(terminal: Terminal, join: Join) -> Iterator[str]:
     title = f"Children of “{printable(join.step)}”"
     yield from terminal.paragraph(f"{title}: {join_summary(join)}")
+
     names = "Queue", "Entry", "State", "Job", "Reason"
     columns = [
         Column("Child"),

@@ -41,6 +41,7 @@ def describe(parser: ArgumentParser, description: str, epilog: str) -> ArgumentP
     parser.epilog = f"{epilog.strip()}\n{_SERVER}"
     parser.formatter_class = RawDescriptionHelpFormatter
     parser.allow_abbrev = False
+
     parser.add_argument(
         "--url",
         help="server URL: redis://USER@HOST:PORT/DATABASE, rediss://... or unix://PATH",
@@ -52,8 +53,11 @@ def describe(parser: ArgumentParser, description: str, epilog: str) -> ArgumentP
 
 
 def _given_url(args: Namespace) -> str:
-    """Return the URL that was given, if any. A hint repeats that of the environment
-    without its password, which then still applies."""
+    """Return the URL of --url or of the environment, if any.
+
+    Printed hints repeat the environment's URL without its password. If --url is such a
+    repeat, return the environment's URL, so that the password still applies.
+    """
     in_environment = os.environ.get(URL_VARIABLE, "")
     with suppress(BadUrl):
         is_repeated = args.url == ServerUrl.parse(in_environment).without_password()
@@ -88,6 +92,7 @@ def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:
     1."""
     end_on_hangup()
     url = _given_url(args)
+
     try:
         with (
             closing(_connect(url)) as server,
@@ -110,7 +115,8 @@ def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:
 
 
 def _await_failover(server: Client, name: bytes) -> list[Shard]:
-    """``check_shards``, but a shard that the command needs has time to come back."""
+    """Return the shards that are down. If the command needs one of them, wait a few
+    seconds for its failover before raising ShardDown."""
     give_up_s = seconds() + _FAILOVER_S
     while seconds() < give_up_s:
         with suppress(ShardDown):

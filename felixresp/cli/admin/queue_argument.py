@@ -45,6 +45,7 @@ def existing_queue(
         if str(error).startswith("WRONGTYPE"):
             require_stream(server, key, "this command cannot work on it")
         raise
+
     if queue is None:
         raise no_queue(server, key, "stream")
     if queue.overview_error and b"{" not in key:
@@ -64,6 +65,7 @@ def with_group(queue: QueueGroup, group: str | None) -> QueueGroup:
             msg = f"name the group: those of {printable(queue.key)} cannot be listed"
             raise FatalError(msg)
         return queue
+
     queue = replace(queue, group=os.fsencode(group))
     if queue.lacks_group:
         wrong = printable(queue.group) or "with an empty name"

@@ -27,7 +27,7 @@ BY_LABEL = {
         (UNCONSUMED, ("look",)),  # Only lists have it.
     )
 }
-# Each value with XOVERVIEW's name for it, which is accepted as well.
+# Each value of --state, with XOVERVIEW's name for that state, which is accepted too.
 STATES = {
     "attention": "look",
     "dead": "dead",

@@ -49,7 +49,8 @@ and 1 if the server is unreachable or refuses the request.
 """
 _EXIT_FAILING = 3
 _OUTAGES_MAX, _OUTAGES_BRIEF = 7, 3
-_LINES_MIN = 50  # On a lower terminal, several outages would displace the queues.
+# On a terminal with fewer lines, several outages would push the queues off the screen.
+_LINES_MIN = 50
 _HOURS, _BARS = 24, " ▁▂▃▄▅▆▇█"
 
 
@@ -87,8 +88,10 @@ def _run(server: Client, args: Namespace) -> int:
     if args.count < 1:
         msg = "--count must be 1 or more"
         raise FatalError(msg)
+
     names = () if args.task is None else (args.task,)
     found = read_tasks(server.ask(*tasks_request(args.queue, *names)), args.sort)
+
     if args.json:
         shown = replace(found, rows=found.rows[: args.count])
         print(json_line(shown, matching=len(found.rows)))
@@ -109,12 +112,15 @@ def _lines(
         tool = hint("explain", queue) if queue else hint("queues", sort="retrying")
         yield f"{wording.EARLIER}: {tool}"
     yield ""
+
     if not found.rows:
         yield wording.HOW_COUNTED
         return
+
     for row in found.outages[:_OUTAGES_MAX]:
         yield from _outage(terminal, row, found.now)
         yield ""
+
     columns = [
         Column("Task", is_name=True),
         Column("Queue", is_name=True),
@@ -132,7 +138,8 @@ def _lines(
 
 
 def failed_tasks(server: Client, queue: bytes | None = None) -> Tasks:
-    """For other tools, which do without if the server or the user lacks XTASKS."""
+    """Return the tasks with failures, for other commands. Return none if the server
+    lacks XTASKS, or the user may not run it."""
     with suppress(ReplyError):
         if names := failed_names(server.ask(*failed_request(queue))):
             return read_tasks(server.ask(*tasks_request(queue, *names)))
@@ -142,7 +149,7 @@ def failed_tasks(server: Client, queue: bytes | None = None) -> Tasks:
 def outage_lines(
     terminal: Terminal, rows: Sequence[TaskRow], now: int
 ) -> Iterator[str]:
-    """For other tools: the first outages, with the way to the others."""
+    """Yield the first outages for other commands, and a hint on how to see the rest."""
     is_low = terminal.is_tty and terminal.lines < _LINES_MIN
     count = 1 if is_low else _OUTAGES_BRIEF
     for row in rows[:count]:
@@ -158,8 +165,11 @@ def _outage(terminal: Terminal, row: TaskRow, now: int) -> Iterator[str]:
     yield f"{period}: {wording.task_name(row)} in {wording.task_queue(row)}"
     yield from terminal.paragraph(wording.outage_size(row, now))
     yield from terminal.paragraph(wording.task_reason(row))
+
     if row.queue and row.group and not row.is_cut:
-        if row.suspects_in:  # They are not in a backoff that a retry could end.
+        # These jobs are suspected of crashing workers. They are not in backoff, so
+        # `jobs run` would not help.
+        if row.suspects_in:
             yield f"  Its jobs {ONE_BY_ONE}."
             yield f"  {remedy_line(release_suspects(row.suspects_in, row.group))}"
         elif row.failed > row.dead:

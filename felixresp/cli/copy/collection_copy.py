@@ -65,9 +65,13 @@ class CollectionCopy:
                 self._target, {key: target_types[key] for key in in_source}, sizes
             )
             stale = self._stale(in_source, in_target)
+
+            # Note the keys before writing them. Otherwise, after an interruption, the
+            # next run would take a partial collection for another client's and skip it.
             self._notes.write({each.key: Note() for each in stale})
             existing = [each.key for each in stale if each.key in in_target]
             checked(self._target.ask_all([("UNLINK", key) for key in existing]))
+
             self._write_small([each for each in stale if not each.first.cursor])
             for each in stale:
                 if each.first.cursor:
@@ -89,6 +93,7 @@ class CollectionCopy:
             if key not in in_target or (note is not None and note.half_done):
                 stale.append(collection)
                 continue
+
             existing = in_target[key].fingerprint()
             if existing == collection.content(self._pages(collection)).fingerprint():
                 if note is None or note.target != existing:
@@ -97,6 +102,7 @@ class CollectionCopy:
                 stale.append(collection)
             else:
                 self._report.skip(key, CHANGED)
+
         self._notes.write(already_equal)
         return stale
 
@@ -120,6 +126,7 @@ class CollectionCopy:
             for each, page in zip(collections, pages, strict=True)
         ]
         replies = iter(self._target.ask_all(chain.from_iterable(requests)))
+
         written = {}
         for each, page, sent in zip(collections, pages, requests, strict=True):
             try:
@@ -138,12 +145,15 @@ class CollectionCopy:
             checked(self._target.ask_all(_additions(collection, page)))
             content.add(page)
             self._report.count("members written", len(page.members))
+
         requests = [*_expiry(collection), (_LENGTH[collection.kind], key)]
         fingerprint = content.fingerprint()
         if checked(self._target.ask_all(requests))[-1] != content.count:
-            # The scan returned a member twice, or some have expired.
+            # The source's scan returned a member twice, or some members have expired.
+            # So take the fingerprint from what the target really holds.
             found = read_collections(self._target, {key: collection.kind}, {})
             fingerprint = found[key].fingerprint() if found else fingerprint
+
         self._notes.write({key: Note(fingerprint, fingerprint)})
         self._report.count("values written")
 

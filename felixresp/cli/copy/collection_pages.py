@@ -48,6 +48,7 @@ class Collection:
         yield page
         if not page.cursor:
             return
+
         # Stop at a list's present length, or a fast producer would keep the copy going.
         end = self.endpoint.ask("LLEN", self.key) if self.kind == LIST else 2**64
         while 0 < page.cursor < end:
@@ -72,13 +73,15 @@ class Collection:
 
 
 class Content:
-    """Sums up pages. The order of members counts only in a list."""
+    """Builds a collection's fingerprint from its pages, as a sum of the members'
+    hashes. The order of members counts only in a list."""
 
     def __init__(self, collection: Collection) -> None:
         self.count = 0
         self._kind = collection.kind
         self._persistent_sum = _hashed(collection.kind, collection.expire_ms)
-        # Fields that expire: their sum, their number and the latest expiry.
+        # For hash fields that expire: the sum of their hashes, their number and the
+        # latest expiry.
         self._expiring_sum = self._expiring_count = self._latest_ms = 0
 
     def add(self, page: Page) -> None:
@@ -86,7 +89,9 @@ class Content:
             self.count += 1
             if self._kind == LIST:
                 self._persistent_sum += _hashed(self.count, *member)
-            elif self._kind == ZSET:  # Servers write scores differently, -0 too.
+            elif self._kind == ZSET:
+                # Normalize the score: servers format numbers differently, and -0 must
+                # equal 0.
                 self._persistent_sum += _hashed(repr(float(member[0]) + 0.0), member[1])
             elif expire_ms := page.field_expiries.get(member[0]):
                 self._expiring_sum += _hashed(expire_ms, *member)
@@ -134,11 +139,13 @@ def read_collections(
     for key, count in counts.items():
         requests += _request(key, types[key], 0, count), ("PEXPIRETIME", key)
     replies = endpoint.ask_all(requests)
+
     found = {}
     for key, reply, expire_ms in zip(counts, replies[::2], replies[1::2], strict=True):
         if not is_gone(reply) and checked([reply, expire_ms])[1] != _MISSING:
             page = _page(types[key], 0, counts[key], reply)
             found[key] = Collection(endpoint, key, types[key], expire_ms, page)
+
     hashes = {key: each.first for key, each in found.items() if each.kind == HASH}
     if hashes and endpoint.has_field_expiry:
         _read_field_expiries(endpoint, hashes)
@@ -170,6 +177,7 @@ def _read_field_expiries(endpoint: Endpoint, pages: Mapping[bytes, Page]) -> Non
         for key, fields in names.items()
         if fields
     ]
+
     keys = [key for key, fields in names.items() if fields]
     for key, times in zip(keys, checked(endpoint.ask_all(requests)), strict=True):
         page, expiries = pages[key], dict(zip(names[key], times, strict=True))

@@ -57,6 +57,7 @@ _IGNORED_MATCH = "ignored, as only the last --match counts: run once for each pa
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
     try:
         with (
             closing(Endpoint(args.source, _PASSWORDS[0])) as source,
@@ -105,6 +106,7 @@ def parser() -> argparse.ArgumentParser:
 def _check_servers(
     source: Endpoint, target: Endpoint, args: argparse.Namespace
 ) -> None:
+    """Raise FatalError if the source or the target does not allow a safe copy."""
     for endpoint in (target,) if args.node_only else (source, target):
         if endpoint.is_felixresp and endpoint.is_shard:
             msg = f"{endpoint.name} is one shard of several: use the node's --port"
@@ -112,6 +114,7 @@ def _check_servers(
         if endpoint.is_felixresp and (down := endpoint.run(ask_down_shards())):
             msg = f"{endpoint.name}: {down_text(down)}"
             raise FatalError(msg)
+
     if source.is_shard and not args.node_only:
         msg = (
             f"{source.name} is one node of a Redis Cluster, and has only some of its"
@@ -124,6 +127,7 @@ def _check_servers(
             " copy to a single Redis, then use redis-cli --cluster import"
         )
         raise FatalError(msg)
+
     if source.identity is not None and source.identity == target.identity:
         msg = f"{source.name} and {target.name} are the same server: name another one"
         raise FatalError(msg)
@@ -141,6 +145,7 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
     *ignored_patterns, pattern = (
         text.encode("utf-8", "surrogateescape") for text in args.match or ["*"]
     )
+
     notes = Notes(path, source.name, target.name)
     try:
         copy = _Copy(source, target, notes, replace=args.replace)
@@ -163,10 +168,12 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
         raise FatalError(msg) from None
     finally:
         notes.close()
+
     report = copy.report
     for other in ignored_patterns:
         if other != pattern:
             report.warn(b"--match " + other, _IGNORED_MATCH)
+
     print(f"{report.line() or 'no keys'}; notes for the next run are in {path}")
     if other_dbs:
         print(f"other databases of {source.name}, not copied: {', '.join(other_dbs)}")
@@ -200,11 +207,13 @@ class _Copy:
         self._target = target
         self._notes = notes
         self._replace = replace
+
         self._values = ValueCopy(source, target, notes, self.report, replace=replace)
         self._streams = StreamCopy(source, target, self.report)
         self._collections = CollectionCopy(
             source, target, notes, self.report, replace=replace
         )
+
         self._between_redis = not (source.is_felixresp or target.is_felixresp)
         self._paged_types = () if self._between_redis else COLLECTIONS
 
@@ -213,10 +222,13 @@ class _Copy:
             ends = self._source, self._target
             copy_libraries(*ends, self._notes, self.report, replace=self._replace)
             copy_scripts(*ends, self.report)
+
         for page in key_pages(self._source, pattern):
             if changed := self._changed(page):
                 self._copy_keys(changed)
             writes.poll()
+
+        # Delete the keys that an earlier run copied and the source no longer has.
         for unseen in self._notes.unseen():
             keys = [key for key in unseen if matches(pattern, key)]
             types = self._types(self._source, keys)
@@ -224,6 +236,7 @@ class _Copy:
             self._delete(deleted, "deleted in the source, but modified in the target")
 
     def _changed(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        """Mark the keys as seen in this run, and return those that may need copying."""
         self._notes.mark_seen(keys)
         same = unchanged(self._source, self._target, self._notes.of(keys))
         self.report.count("keys", len(same))
@@ -233,6 +246,8 @@ class _Copy:
         types = self._types(self._source, keys)
         target_types = self._types(self._target, list(types))
         keys = list(target_types)
+
+        # Delete the target's keys that have another type than in the source, if we may.
         mismatched = {
             key for key in keys if target_types[key] not in (b"none", types[key])
         }
@@ -241,10 +256,12 @@ class _Copy:
         target_types |= dict.fromkeys(deleted, b"none")
         mismatched.difference_update(deleted)
         keys = [key for key in keys if key not in mismatched]
+
         sizes = self._source_sizes(keys)
         self.report.count("keys", len(keys))
         streams = [key for key in keys if types[key] == b"stream"]
         self.report.skip_refused(self._copy_streams, streams)
+
         values, collections = {}, {}
         for key in keys:
             kind = types[key]
@@ -300,12 +317,17 @@ class _Copy:
                 return
             self._target.ask("DEL", key)
             new = None
+
+        # Note the key before writing it. Otherwise, after an interruption, the next run
+        # would take the partial stream for another client's and skip it.
         self._notes.write({key: Note()})
         skipped_count = self.report.skipped_count
         self._streams.copy(key, old, new, note or Note())
+
         (copied,) = read_facts([key], self._target)
         if key in copied:
-            # A stream that lacks a part must not pass for unchanged in the next run.
+            # If a part was skipped, note a fingerprint that cannot match, so that the
+            # next run does not take the stream for unchanged.
             is_whole = self.report.skipped_count == skipped_count
             source = old.source_fingerprint() if is_whole else old.fingerprint()
             self._notes.write({key: Note(source, copied[key].fingerprint())})
@@ -330,14 +352,19 @@ class _Copy:
                 self.report.skip(key, skip_reason)
 
         self.report.skip_refused(delete, list(types))
+        # Forget the keys only after deleting them. In the other order, an interruption
+        # would leave them in the target for good.
         self._notes.forget(deleted)
         return deleted
 
     def _deletable(
         self, keys: Sequence[bytes], types: Mapping[bytes, bytes]
     ) -> Sequence[bytes]:
+        """Return the keys that are already missing, or that no other client has changed
+        since a run wrote them. With --replace, return all."""
         if self._replace:
             return keys
+
         (streams,) = read_facts(
             [key for key in keys if types[key] == b"stream"], self._target
         )
@@ -345,6 +372,7 @@ class _Copy:
         collections = read_collections(self._target, paged, {})
         others = [key for key in keys if key not in streams and key not in paged]
         fingerprints = read_fingerprints(self._target, others, types)
+
         ours = {
             key
             for key, note in self._notes.of(keys).items()

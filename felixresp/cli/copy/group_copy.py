@@ -2,6 +2,8 @@
 
 The position is read before the PEL. An entry that is delivered in between is therefore
 either new or pending in the copy, and is never lost.
+
+Throughout, ``old`` describes the source's group, and ``new`` the target's.
 """
 
 from __future__ import annotations
@@ -74,27 +76,34 @@ class GroupCopy:
         has already copied everything except the claims. Raises ReplyError.
         """
         both_felixresp = self._source.is_felixresp and self._target.is_felixresp
+
         if not restored:
             self._copy_position(key, name, old, new)
             self._create_consumers(key, name)
             if both_felixresp:
-                self._configure(key, name, old)  # Claims need its visibility timeout.
+                # Configure before claiming: a claim gets the group's visibility
+                # timeout.
+                self._configure(key, name, old)
         self._copy_key_rules(key, name, old, new, restored=restored)
+
         is_paused = old.is_paused if restored else new is not None and new.is_paused
         if both_felixresp and is_paused:  # A paused group refuses XCLAIM.
             self._target.ask("XGROUP", "RESUME", key, name)
         idle_ms = self._copy_pending(key, name, last, restored=restored)
         if self._target.is_felixresp and not both_felixresp:
             self._warn_of_leases(key, name, idle_ms)
+
         if not restored:
             self._copy_letters(key, name, old)
+
         if both_felixresp and old.is_paused:
             self._target.ask("XGROUP", "PAUSE", key, name)
 
     def _copy_position(
         self, key: bytes, name: bytes, old: GroupFacts, new: GroupFacts | None
     ) -> None:
-        # With lanes, entries-read also counts deliveries above the position.
+        # -1 means unknown. With per-key queues (lanes), the source's entries-read also
+        # counts deliveries above the position, so it would be wrong in the target.
         read = -1 if old.entries_read is None or old.in_lanes else old.entries_read
         verb = "CREATE" if new is None else "SETID"
         if new is None or (new.head, new.entries_read) != (old.head, old.entries_read):
@@ -113,25 +122,32 @@ class GroupCopy:
     def _copy_pending(
         self, key: bytes, name: bytes, last: bytes, *, restored: bool
     ) -> int:
-        """Return the longest idle time of a claim; -1 if there is no claim."""
+        """Copy the PEL in pages. Return the longest idle time, or -1 without a
+        claim."""
         start, idle_ms = b"-", -1
         while True:
             rows = self._source.ask("XPENDING", key, name, start, last, _PAGE)
             is_last = len(rows) < _PAGE or rows[-1][0] == last
             end = last if is_last else rows[-1][0]
+
             if not restored:
                 self._acknowledge_stale(
                     key, name, (start, end), {row[0]: row[3] for row in rows}
                 )
             self._claim(key, name, rows, restored=restored)
+
             idle_ms = max([idle_ms, *(row[2] for row in rows)])
             if is_last:
                 return idle_ms
             start = b"(" + end
 
     def _warn_of_leases(self, key: bytes, name: bytes, idle_ms: int) -> None:
-        """Claims from Redis never expired, and the new group has learned no timeout.
-        Running jobs are at risk with the default, or one that they have outlasted."""
+        """Warn if a group from Redis has landed in mode lease, where claims expire.
+
+        Claims never expired in Redis, and the new group has not yet learned a timeout.
+        Running jobs are at risk if the timeout is the default, or one that they have
+        already outlasted.
+        """
         (reply,) = self._target.ask_all([("XGROUP", "CONFIG", "GET", key, name)])
         settings = pairs(reply) if isinstance(reply, list) else {}  # May be refused.
         if settings.get(b"mode") != b"lease":
@@ -160,13 +176,15 @@ class GroupCopy:
             if stale:
                 self._target.ask("XACK", key, name, *stale)
                 self._report.count("entries acknowledged", len(stale))
+
             if len(rows) < _PAGE or rows[-1][0] == end:
                 return
             start = b"(" + rows[-1][0]
 
     def _release(self, key: bytes, name: bytes, ids: Sequence[bytes]) -> None:
-        """End claims that an earlier run made, if the user may. Otherwise felixresp
-        would measure the time since that run as the time of a job."""
+        """End the claims that an earlier run made in the target, if the user may run
+        XNACK. Otherwise felixresp would take the time since that run for a job's run
+        time."""
         if ids and self._target.is_felixresp:
             options: Request = ["IDS", len(ids), *ids, "RETRYCOUNT", 0]
             self._target.ask_all([("XNACK", key, name, "SILENT", *options)])
@@ -178,6 +196,7 @@ class GroupCopy:
         batches: dict[tuple[bytes, int, int], list[bytes]] = defaultdict(list)
         for id_, consumer, idle_ms, deliveries in rows:
             batches[consumer, idle_ms, deliveries].append(id_)
+
         requests: list[Request] = []
         claims: list[list[bytes]] = []
         for (consumer, idle_ms, deliveries), ids in batches.items():
@@ -193,6 +212,7 @@ class GroupCopy:
             options = *since, *count, "FORCE", "JUSTID"
             requests.append(("XCLAIM", key, name, holder, 0, *ids, *options))
             claims.append(ids)
+
         replies = checked(self._target.ask_all(requests))
         self._report.count("entries pending", len(rows))
         if not restored:
@@ -217,9 +237,11 @@ class GroupCopy:
         """Return the XNACK options for each entry that is in backoff or suspended."""
         if not (self._source.is_felixresp and self._target.is_felixresp):
             return {}
+
         time = self._source.ask("TIME")
         replies = self._source.ask_all([("XEXPLAIN", key, name, id_) for id_ in ids])
         now_ms = int(time[0]) * 1000 + int(time[1]) // 1000
+
         delays: dict[bytes, Sequence[Arg]] = {}
         for facts in (pairs(reply) for reply in replies if isinstance(reply, list)):
             delay = "DELAY", max(facts[b"until"] - now_ms, 0)
@@ -244,7 +266,9 @@ class GroupCopy:
             self._report.count("pending without an entry", deleted_count)
 
     def _configure(self, key: bytes, name: bytes, old: GroupFacts) -> None:
-        # The rule's default depends on the other settings, and should stay a default.
+        """Copy the group's settings."""
+        # Set dead-letters-full last. Its default depends on the other settings, and if
+        # that default already matches, it should stay a default.
         others = dict(old.settings)
         rule = others.pop(b"dead-letters-full", None)
         self._set_differing(key, name, others)
@@ -294,10 +318,12 @@ class GroupCopy:
             if old.letters:
                 self._report.skip(key, _NO_LETTERS)
             return
+
         in_source = self._letters(self._source, key, name) if old.letters else {}
         in_target = self._letters(self._target, key, name)
         if extra := [id_ for id_ in in_target if id_ not in in_source]:
             self._target.ask("XDLQ", "DISCARD", key, name, *extra)
+
         requests = []
         for id_, letter in in_source.items():
             if id_ not in in_target:

@@ -57,6 +57,7 @@ class Notes:
             self._db.execute("PRAGMA synchronous = NORMAL")
             # Keys arrive in random order, so all pages are hot.
             self._db.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
+
             self._begin(source, target)
         except sqlite3.Error as error:
             msg = (
@@ -70,9 +71,11 @@ class Notes:
         if not version:
             self._db.executescript(f"{_TABLES} PRAGMA user_version = {_FORMAT};")
             self._db.execute("INSERT INTO run VALUES (?, ?, 0)", (source, target))
+
         with self._db:
             self._db.execute(_LIBRARIES)
             self._db.execute("UPDATE run SET number = number + 1")
+
         row = self._db.execute("SELECT * FROM run").fetchone()
         *servers, self._run = row
         if servers != [source, target]:
@@ -134,6 +137,7 @@ class Notes:
             ).fetchall()
             if not rows:
                 return
+
             keys = [key for (key,) in rows]
             last = keys[-1] + b"\0"
             yield keys

@@ -24,6 +24,7 @@ def copy_libraries(
     except ReplyError as error:
         report.omit(b"functions", f"the source does not list them: {error}")
         return
+
     noted = notes.libraries()
     if not (in_source or noted):
         return
@@ -32,6 +33,7 @@ def copy_libraries(
     except ReplyError as error:
         report.skip(b"functions", f"{target.name}: {error}")
         return
+
     # Deletions first: a function may have moved to another library.
     for name in (*(name for name in noted if name not in in_source), *in_source):
         code, existing = in_source.get(name), in_target.get(name)
@@ -39,11 +41,14 @@ def copy_libraries(
         if code != existing and not (is_ours or replace):
             report.skip(b"library " + name, CHANGED)
             continue
+
         try:
             if code is None and existing is not None:
                 target.ask("FUNCTION", "DELETE", name)
                 report.count("libraries deleted")
             elif code is not None and code != existing:
+                # Note the library first, so that the next run knows it as ours if this
+                # one is interrupted.
                 notes.write_library(name, b"")
                 target.ask("FUNCTION", "LOAD", "REPLACE", code)
                 report.count("libraries written")
@@ -69,12 +74,14 @@ def copy_scripts(source: Endpoint, target: Endpoint, report: Report) -> None:
         (reply,) = source.ask_all([("SCRIPT", "LIST", after)])
         if not reply or is_unknown(reply):
             return
+
         try:
             texts = pairs(checked([reply])[0])
             present = target.ask("SCRIPT", "EXISTS", *texts)
         except ReplyError as error:
             report.omit(b"scripts", str(error))
             return
+
         missing = [sha1 for sha1, has in zip(texts, present, strict=True) if not has]
         replies = target.ask_all([("SCRIPT", "LOAD", texts[sha1]) for sha1 in missing])
         for sha1, loaded in zip(missing, replies, strict=True):
@@ -82,4 +89,5 @@ def copy_scripts(source: Endpoint, target: Endpoint, report: Report) -> None:
                 report.omit(b"script " + sha1, f"the target refused it: {loaded}")
             else:
                 report.count("scripts written")
+
         after = max(texts)

@@ -21,7 +21,7 @@ _ADVICE = "before you switch, pause or stop its writers and copy again"
 
 class _Counters(NamedTuple):
     run_id: str | None
-    calls: Mapping[str, int]  # By command, also from scripts.
+    calls: Mapping[str, int]  # Calls of each command, including those from scripts.
     changes: int | None  # Since the last snapshot.
     last_snapshot: tuple[int, str | None]  # Its number and time.
 
@@ -95,13 +95,16 @@ class SourceWrites:
             return None
         if info.get("master_link_status") == "down":
             self._unknown_because = "it is a replica that has lost its primary"
+
         numbers = {name: int(text) for name, text in info.items() if text.isdecimal()}
         changes = numbers.get("rdb_changes_since_last_save")
-        # rdb_saves rises when a snapshot begins; the reset comes when it ends.
+        # Count only finished snapshots: rdb_saves rises when one begins, but the count
+        # of changes is reset when it ends.
         saves = numbers.get("rdb_saves", 0) - numbers.get("rdb_bgsave_in_progress", 0)
         return _Counters(
             info.get("run_id"),
             calls,
-            None if self._source.is_felixresp else changes,  # There it counts keys.
+            # In felixresp this field counts keys, not changes.
+            None if self._source.is_felixresp else changes,
             (saves, info.get("rdb_last_save_time")),
         )

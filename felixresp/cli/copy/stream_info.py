@@ -41,15 +41,18 @@ class GroupFacts:
     # Only felixresp has these.
     settings: Mapping[bytes, bytes] = field(default_factory=dict)
     is_paused: bool = False
-    # With lanes: the entries that wait in them, and those finished since the first.
+    # For a group with per-key queues (lanes): the entries that wait in them, and how
+    # many entries the group has finished since the stream's first.
     in_lanes: int = 0
     finished: int | None = None
-    # None where the server has no rules for keys. They are compared, not noted.
+    # The keys' pauses and own limits, or None if the server has no such rules. They are
+    # left out of the repr, and so of the notes: each run compares them directly.
     key_rules: bytes | None = field(default=None, repr=False)
 
     @property
     def progress(self) -> tuple[str | int, int]:
-        """What only a worker changes. Reading ahead into lanes can move the head."""
+        """Return what only a worker changes. With lanes this is the count of finished
+        entries, because the server's look-ahead can move the head."""
         position = self.head.decode() if self.finished is None else self.finished
         return position, self.pending + self.letters
 
@@ -94,9 +97,11 @@ class StreamFacts:
         entries from cron."""
         if not is_stream_fingerprint(fingerprint):
             return False  # The key held another type.
+
         noted = Noted.parse(fingerprint)
         appended, came_due = self.added - noted.added, noted.scheduled - self.scheduled
         groups = Noted.parse(self.fingerprint()).groups
+
         return (
             0 <= came_due <= appended <= came_due + cron_runs
             and (appended > 0 or self.last == noted.last)
@@ -153,7 +158,8 @@ class Noted(NamedTuple):
 def is_untouched(
     endpoint: Endpoint, key: bytes, facts: StreamFacts, fingerprint: bytes
 ) -> bool:
-    """Whether no client has changed the stream since it had the fingerprint."""
+    """Whether no client has changed the stream since it had the fingerprint. Entries
+    that its own cron schedules have appended do not count."""
     cron_runs = 0
     if facts.cron and is_stream_fingerprint(fingerprint):
         stamped = {tuple(job[b"fields"]) for job in facts.cron if job[b"stamp"]}
@@ -197,8 +203,10 @@ def read_facts(
     }
     for each, commands in asked.items():
         each.send(b"".join(packed((*args, key)) for key in keys for args in commands))
+
     replies = [[each.receive(len(asked[each])) for _ in keys] for each in endpoints]
     found = [_facts(keys, each) for each in replies]
+
     for endpoint, streams in zip(endpoints, found, strict=True):
         if endpoint.is_felixresp:
             _describe_groups(endpoint, streams)
@@ -215,6 +223,7 @@ def _facts(
             continue
         groups, stream, expire_ms = checked(key_replies[:3])
         facts = found[key] = _stream(pairs(stream), expire_ms, groups)
+
         own = key_replies[3:]
         if own and not is_unknown(own[0]):  # Earlier releases lack the commands.
             facts.scheduled, cron, settings = checked(own)
@@ -266,6 +275,7 @@ def _stream(
 def _describe_groups(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> None:
     names = [(key, name) for key, stream in found.items() for name in stream.groups]
     replies = endpoint.ask_all([("XGROUP", "DESCRIBE", *pair) for pair in names])
+
     for (key, name), reply in zip(names, replies, strict=True):
         if is_gone(reply):
             continue
@@ -290,18 +300,23 @@ def _read_key_rules(endpoint: Endpoint, key: bytes, name: bytes) -> bytes:
 
 
 def _count_finished(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> None:
-    """Count for the groups with lanes. XINFO is sent again, right before each DESCRIBE,
-    because entries may have come due since."""
+    """Set ``in_lanes`` and ``finished`` of the groups with lanes.
+
+    XINFO is sent again, right before each DESCRIBE, because scheduled entries may have
+    been appended since the first one.
+    """
     with_lanes = [
         (key, name, group)
         for key, stream in found.items()
         for name, group in stream.groups.items()
         if group.settings.get(b"key-field") or group.settings.get(b"priority-field")
     ]
+
     requests: list[Request] = []
     for key, name, _ in with_lanes:
         requests += ("XINFO", "STREAM", key), ("XGROUP", "DESCRIBE", key, name)
     replies = endpoint.ask_all(requests)
+
     for (*_, facts), *both in zip(with_lanes, replies[::2], replies[1::2], strict=True):
         if not any(map(is_gone, both)):
             stream, counts = map(pairs, checked(both))

@@ -23,7 +23,8 @@ _UNCHECKED = "in the target, and the source refuses to say whether it has them"
 def report_target_only(
     source: Endpoint, target: Endpoint, notes: Notes, report: Report, pattern: bytes
 ) -> None:
-    """Call after the copy, which has dealt with every key that has a note."""
+    """Warn of the keys that only the target has. Call this after the copy, which has
+    dealt with every key that has a note."""
     found: set[bytes] = set()  # SCAN may list a key twice.
     try:
         for page in key_pages(target, pattern):
@@ -35,6 +36,7 @@ def report_target_only(
                     report.warn(_shortened(key), _ONLY_IN_TARGET)
                 elif _is_refusal(kind):
                     report.warn(_shortened(key), _UNCHECKED)
+
             if len(found) > SHOWN_MAX:
                 return  # No more would be shown, and paused clients are waiting.
     except ReplyError as error:
@@ -42,7 +44,8 @@ def report_target_only(
 
 
 def _is_refusal(reply: object) -> bool:
-    """With --node-only, MOVED means that the key is for another node's run to check."""
+    """Whether the source refused TYPE. MOVED is no refusal: with --node-only, the run
+    for another cluster node checks that key."""
     return isinstance(reply, ReplyError) and not str(reply).startswith("MOVED")
 
 

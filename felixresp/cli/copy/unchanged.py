@@ -24,7 +24,10 @@ def unchanged(
 ) -> AbstractSet[bytes]:
     """Return noted keys that are certainly unchanged; some may be missed."""
     if not (source.is_felixresp or target.is_felixresp):
-        return set()  # Other types may exist, on which GETRANGE fails.
+        # Between two Redis servers, keys of other types are noted like strings, and
+        # GETRANGE would fail on them.
+        return set()
+
     complete = {
         key: note
         for key, note in notes.items()
@@ -64,6 +67,7 @@ def _streams(
         in_source, in_target = read_facts(list(notes), source, target)
     except ReplyError:
         return set()  # The full copy reports which keys cause errors.
+
     return {
         key
         for key, facts in in_source.items()
@@ -71,7 +75,8 @@ def _streams(
         and facts.source_fingerprint() == notes[key].source
         and key in in_target
         and facts.iids
-        <= in_target[key].iids  # Otherwise the full copy reports the loss.
+        # If the target lacks idempotent IDs, the full copy must run to report that.
+        <= in_target[key].iids
         and in_target[key].matches(notes[key].target)
         and in_target[key].has_key_rules_of(facts)
     }

@@ -32,7 +32,8 @@ class _Value:
     @property
     def fingerprint(self) -> bytes:
         digest = blake2b(b"%b %d " % (self.kind, self.expire_ms), digest_size=16)
-        # PFCOUNT on Redis changes the cached count, but not the counter.
+        # Ignore a HyperLogLog's cached count, which PFCOUNT on Redis changes although
+        # the content stays the same.
         digest.update(without_count(self.data) if is_counter(self.data) else self.data)
         return digest.hexdigest().encode()
 
@@ -109,10 +110,14 @@ class ValueCopy:
                 to_write[key] = value
             else:
                 self._report.skip(key, CHANGED)
+
         return to_write
 
     def _write(self, to_write: dict[bytes, _Value]) -> None:
+        # Note the keys before writing them. Otherwise, after an interruption, the next
+        # run could take them for another client's keys and refuse to update them.
         self._notes.write(dict.fromkeys(to_write, Note()))
+
         replies = self._target.ask_all(
             [value.request(key) for key, value in to_write.items()]
         )
@@ -120,6 +125,7 @@ class ValueCopy:
             if isinstance(reply, ReplyError):
                 del to_write[key]
                 self._report.skip(key, f"the target refused it: {reply}")
+
         self._notes.write(self._notes_for(to_write))
         self._report.count("values written", len(to_write))
 
@@ -150,11 +156,13 @@ def _read(
     keys = [key for key in keys if types[key] != b"none"]
     strings = [key for key in keys if types[key] == _STRING]
     others = [key for key in keys if types[key] != _STRING]
+
     data = dict(zip(strings, _read_strings(endpoint, strings), strict=True))
     dumps = endpoint.ask_all([("DUMP", key) for key in others])
     data |= zip(others, dumps, strict=True)
     expiries = endpoint.ask_all([("PEXPIRETIME", key) for key in keys])
     checked([reply for reply in (*data.values(), *expiries) if not is_gone(reply)])
+
     return {
         key: _Value(types[key], data[key], expire_ms)
         for key, expire_ms in zip(keys, expiries, strict=True)

@@ -35,12 +35,14 @@ def confirm_and_perform(
     args: Namespace,
     reasons: Sequence[Reason] = (),
 ) -> bool:
-    """Return False if the user says no. ``reasons`` are for the preview."""
+    """Preview the action, ask, and perform it. Return False if the user says no.
+    ``reasons`` are for the preview."""
     selection = action.selection
     if selection.count and not args.json and (args.dry_run or not args.yes):
         print(*_preview(server, queue, action, reasons), sep="\n")
     notes = OrphanNotes(selection.orphans, args)
     notes.print()
+
     if selection.count and not args.dry_run:
         if not confirmed(f"{bulk.question(action.change, selection)}?", args):
             print("Nothing was changed.")
@@ -57,9 +59,11 @@ def _preview(
     rows = [("Queue", queue_name(queue)), *bulk.preview_rows(action, queue.now)]
     yield from (f"{name:<14}{text}" for name, text in rows)
     yield ""
+
     if reasons:
         yield from reason_lines(terminal, reasons, server_time(server))
         yield ""
+
     if jobs := server.run(selection.examples()):
         yield from job_table(terminal, jobs, queue.now, selection.filter)
         if more := selection.count - len(jobs):
@@ -77,15 +81,19 @@ def _perform(server: Client, action: Action) -> None:
                 action.lose(str(error))
             terminal.show_progress(f"{number(action.done + action.gone)} of {total}")
     terminal.show_progress("")
-    # Ctrl-C ends a pipe's reader too.
+
+    # Ctrl-C also ends the program that reads our stdout, so report on stderr.
     if action.is_stopped and not sys.stdout.isatty():
         warn(f"stopped: {bulk.outcome(action)}")
 
 
 @contextmanager
 def _stopping_at_signal(action: Action) -> Iterator[None]:
-    """A signal lets the batch finish, so that each changed job gets its result. A
-    second one does not wait. One that is ignored, as under nohup, stays so."""
+    """Stop the action at a signal, but let its batch finish, so that each changed job
+    gets its result.
+
+    A second signal does not wait. An ignored signal, as under nohup, stays ignored.
+    """
     before = {signum: signal.getsignal(signum) for signum in _STOP_SIGNALS}
 
     def restore() -> None:
@@ -127,14 +135,17 @@ def print_result(action: Action, args: Namespace) -> None:
 
 
 def json_result(action: Action, *, in_full: bool = True) -> dict[str, object]:
-    """``in_full`` adds what became of the jobs that were not changed."""
+    """Return the counts for ``--json``. ``in_full`` adds what became of the jobs that
+    were not changed."""
     result: dict[str, object] = {"found": action.selection.count, "done": action.done}
     if in_full:
         result |= {"gone": action.gone, "unknown": action.unknown, "left": action.left}
+
     if orphans := action.selection.orphans.count:
         result["orphans"] = orphans
     if action.busy:
         result["busy"] = action.busy
+
     if in_full:
         result["errors"] = [
             {"key": key, "error": error} for key, error in action.errors.items()

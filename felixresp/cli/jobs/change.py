@@ -57,6 +57,7 @@ def add_parsers(commands: Subparsers) -> None:
         )
         add_selection(command, change)
         add_yes(command)
+
         if change == "retry":
             add_redrive_flags(command)
         if change == "cancel":
@@ -67,6 +68,7 @@ def add_parsers(commands: Subparsers) -> None:
                 const="kill",
                 help="also end the running code of one job, and of its children",
             )
+
         command.set_defaults(
             act=_run, change=change, from_start=False, include_orphans=False
         )
@@ -75,8 +77,10 @@ def add_parsers(commands: Subparsers) -> None:
 def _run(server: Client, args: Namespace) -> int:
     refuse_empty_filters(args)
     refuse_empty_ids(args.group if args.id is None else args.id)
+
     is_many = bool(args.all or read_filter(args))
-    if args.id is None and not is_many:  # The group was left out.
+    # The group was left out, so argparse has taken the job's ID for it.
+    if args.id is None and not is_many:
         args.group, args.id = None, args.group
     if is_many == (args.id is not None) or (args.limit is not None and not is_many):
         existing_queue(server, args.key)  # Its error helps if only an ID was given.
@@ -84,18 +88,22 @@ def _run(server: Client, args: Namespace) -> int:
     if is_many and args.change == "kill":
         msg = "--kill takes one job's ID: filters never select running jobs"
         raise FatalError(msg)
+
     if args.from_start:
         if args.state not in (None, "dead"):
             msg = "--from-start takes only dead letters: use jobs dead-letter first"
             raise FatalError(msg)
         args.state = "dead"
+
     queue = named_queue(server, args)
     if is_many:
-        # Without groups any word passes for the group, but a job's ID must not.
+        # A queue without groups accepts any word as the group's name. Refuse a word
+        # that is a job's ID: the user has named a job and a selection.
         word = b"" if queue.group_names else queue.group
         if server.run(find_job(queue.keys, b"", word)):
             raise FatalError(_ONE_WAY)
         return change_matching(server, queue, args)
+
     job = named_job(server, queue, os.fsencode(args.id))
     if args.state not in (None, job.state):
         msg = f"nothing was changed: the job is {job.state}, not {args.state}"

@@ -59,6 +59,7 @@ def change_matching(server: Client, queue: QueueGroup, args: Namespace) -> int:
             msg = f"--limit must be between 1 and {SELECTION_MAX}"
             raise FatalError(msg)
         selection.limit = args.limit
+
     try:
         complete(server, selection)
     except ReplyError as error:
@@ -70,6 +71,7 @@ def change_matching(server: Client, queue: QueueGroup, args: Namespace) -> int:
             f" Add --state retrying; to redrive the dead letters, begin with: {listing}"
         )
         raise FatalError(msg) from None
+
     status = change_selection(server, queue, selection, args)
     if args.change == "cancel" and not (status or args.json):
         _warn_of_waiting(server, queue, selection)
@@ -82,10 +84,12 @@ def _warn_of_waiting(server: Client, queue: QueueGroup, cancelled: Selection) ->
     (state,) = cancelled.states
     if state not in ("retrying", "suspended"):
         return
+
     waiting = Selection(queue.keys, queue.group, ["waiting"], cancelled.filter)
     waiting.limit = 1
     with suppress(FatalError, ReplyError):  # The change itself has succeeded.
         complete(server, waiting)
+
     if waiting.count:
         sys.stdout.flush()
         warn(
@@ -120,4 +124,5 @@ def _report(action: Action, args: Namespace) -> int:
         print_result(action, args)
         for line in bulk.failures(action):
             print(line)
+
     return 0 if args.dry_run or action.is_whole else 1

@@ -34,9 +34,11 @@ from felixresp.tools.queries.queues.lookup import QueueGroup
 def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> int:
     wording = CHANGES[args.change]
     _check_applies(args.change, job, queue.group)
-    if args.change == "dead-letter":  # Its output is an account, also for one job.
+    # dead-letter prints the counts of a bulk change, even for one job.
+    if args.change == "dead-letter":
         selection = Selection.of(queue.group, job.state, [job])
         return change_selection(server, queue, selection, args)
+
     change = JobChange(args.change, job, queue.group)
     change.restart = read_restart(args, queue.group)
     if not args.json and (args.dry_run or not args.yes):
@@ -44,17 +46,20 @@ def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> 
         print(redrives.FROM_START if change.restart else effect(args.change, job))
     if job.state == "dead":
         warn_of_orphans(server, queue.group, [(job.key, job.id)])
+
     if args.dry_run:
         return 0
     if not confirmed(f"{wording.verb} this job?", args):
         print("Nothing was changed.")
         return 1
+
     server.run(change.run())
     if busy := redrives.not_restarted(change.restart):
         raise FatalError(*busy)
     if not change.id:
         msg = f"nothing was changed: {printable(job.id)} is no longer {job.state}"
         raise FatalError(msg)
+
     _print_outcome(change, args)
     return wait_for_kill(server, change) if args.change == "kill" else 0
 
@@ -81,6 +86,7 @@ def _check_applies(change: str, job: Job, group: bytes) -> None:
         if job.state == "cancelling":
             msg += f"\nEnd its code: {hint('jobs cancel', *names, kill=True)}"
         raise FatalError(msg)
+
     if job.state == "dead" and not job.fields:
         msg = f"{printable(job.id)} cannot be retried: its entry was deleted"
         raise FatalError(msg)

@@ -86,6 +86,7 @@ def _run(server: Client, args: Namespace) -> int:
 
 
 def _is_of_celery(server: Client, key: bytes) -> bool:
+    """Recognize a Celery queue by the follow-max-ms that Celery's workers set."""
     with suppress(ReplyError):  # The group is missing, or the user may not see it.
         reply = server.ask("XGROUP", "CONFIG", "GET", key, GROUP, "follow-max-ms")
         return b"%d" % CELERY_FOLLOW_MAX_MS in named(reply).values()

@@ -22,6 +22,7 @@ def add_filters(
     task.add_argument("--task", metavar="NAME", help="only jobs of this task")
     task.add_argument("--no-task", action="store_true", help="only jobs without a task")
     add_key(parser, "only jobs with exactly this key")
+
     reason = parser.add_mutually_exclusive_group()
     reason.add_argument(
         "--pattern",
@@ -32,6 +33,7 @@ def add_filters(
     reason.add_argument(
         "--no-reason", action="store_true", help="only jobs that failed without one"
     )
+
     parser.add_argument(
         "--text", help=f"only jobs with this text in {text_in}; case matters"
     )
@@ -56,7 +58,7 @@ def encoded(value: str | None) -> bytes | None:
 
 
 def refuse_empty_filters(args: Namespace, *others: str) -> None:
-    """Raise FatalError for a filter without a value, as an unset variable gives.
+    """Raise FatalError for an empty filter, which an unset shell variable gives.
     ``others`` are the names in ``args`` of the command's further filters."""
     refuse_empty_key(args)
     for name in ("task", "pattern", "text", *others):

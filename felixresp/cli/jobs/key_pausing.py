@@ -20,7 +20,7 @@ from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.queues.keys import KeyRow, list_keys, pause_or_resume_key
 from felixresp.tools.queries.queues.lookup import QueueGroup
 
-_FOR_MAX_MS = 10_000 * 86_400_000  # The server takes little more.
+_FOR_MAX_MS = 10_000 * 86_400_000  # 10,000 days, a little below the server's limit.
 
 
 def parse_duration(text: str) -> int:
@@ -36,11 +36,13 @@ def set_key_paused(server: Client, args: Namespace) -> int:
     queue = named_queue(server, args)
     require_group(queue, f"to {args.verb}")
     streams, key = queue.group_keys, args.job_key
+
     name = f"{printable(key)} of {queue_name(queue)}"
     timed = f" for {period(args.for_ms)}" if args.for_ms else ""
     if not confirmed(f"{args.verb.capitalize()} key {name}{timed}?", args):
         print("Nothing was changed.")
         return 1
+
     changed, errors = server.run(
         pause_or_resume_key(args.verb, streams, queue.group, key, args.for_ms)
     )
@@ -49,6 +51,7 @@ def set_key_paused(server: Client, args: Namespace) -> int:
             share = f"only {done} of {len(streams)} partitions"
             note(f"Key {name} is {args.verb}d in {share}.")
         raise FatalError(refusal(errors[0], f"{args.verb}key"))
+
     row = _read_key(server, queue, key)
     if args.json:
         state = {

@@ -55,7 +55,8 @@ def wait_for_kill(server: Client, change: JobChange) -> int:
 
 
 def kill_hints(children: Sequence[Place]) -> Iterator[str]:
-    """Say how to kill a cancelled job's running children: it no longer knows them."""
+    """Say how to kill each running child of a cancelled job. The parent no longer knows
+    its children, so killing it would not reach them."""
     yield "Its running children were cancelled too. To end their code now:"
     for stream, entry_id in children[:_JOBS_SHOWN]:
         names = map(as_bytes, (stream, GROUP, entry_id))
@@ -83,6 +84,7 @@ def _worker_delay_lines(
     if not (workers and workers[0].connected):
         yield f"{printable(name)} is not connected, and learns of it when it is back."
         return
+
     own = {(job.key, job.id) for job in killed}
     rows = [
         (
@@ -98,6 +100,7 @@ def _worker_delay_lines(
     if not rows:
         yield f"{printable(name)} runs no other job, so it may be stuck: see its log."
         return
+
     yield KILL_DELAY
     yield f"These jobs of {printable(name)} may share it. Wait, or kill them too:"
     yield from Terminal().table(_COLUMNS, rows[:_JOBS_SHOWN])

@@ -78,6 +78,7 @@ def add_parsers(commands: Subparsers) -> None:
         help="number of jobs to list, of each state without a filter (default: 20)",
     )
     command.set_defaults(act=_list)
+
     command = commands.add_parser("show", help="show one job")
     describe(command, "Show one job: state, attempts and fields.", _SHOW_EPILOG)
     add_job(command)
@@ -88,11 +89,13 @@ def _list(server: Client, args: Namespace) -> int:
     if not 0 < args.count <= _COUNT_MAX:
         msg = f"--count must be between 1 and {_COUNT_MAX}"
         raise FatalError(msg)
+
     queue, filter_ = named_queue(server, args), read_filter(args)
     jobs, has_more = _find_jobs(server, queue, filter_, args)
     more = _MORE_MATCH if filter_ else _MORE
     if args.state == SUCCEEDED:
         more = _MORE_SUCCEEDED
+
     if args.json:
         for job in jobs:
             print(job_json(job, filter_))
@@ -105,6 +108,7 @@ def _list(server: Client, args: Namespace) -> int:
         print(*job_table(Terminal(), jobs, queue.now, filter_), sep="\n")
         if has_more:
             print(more)
+
     if filter_ and not args.state:
         _mention_succeeded(server, queue, filter_, with_advice=not jobs)
     if not (args.json or args.state or filter_):
@@ -138,8 +142,9 @@ def _mention_succeeded(
     server: Client, queue: QueueGroup, filter_: Filter, *, with_advice: bool
 ) -> None:
     """After a search of all states, say that it has left out the succeeded jobs."""
-    if filter_.pattern is not None:  # A record has no reason to match.
+    if filter_.pattern is not None:  # A succeeded job has no failure reason to match.
         return
+
     history = server.run(read_history(queue))
     if history and history.has_records:
         flags = {"task": filter_.task, "text": filter_.text}
@@ -168,11 +173,14 @@ def _mention_dead_letters(queue: QueueGroup) -> None:
 def _search(
     server: Client, queue: QueueGroup, filter_: Filter, count: int
 ) -> list[Job]:
-    """Search all states. Those that a change takes by default come first, so that
-    other jobs do not crowd them out of the list."""
+    """Search all states. The states that a bulk change selects by default come first,
+    so that other jobs do not crowd theirs out of the list."""
     states = ["retrying", "dead", "suspended"]
-    if filter_.pattern != b"":  # Or else every job that has not failed would match.
+    # With --no-reason, skip the other states: every job that has not failed would
+    # match.
+    if filter_.pattern != b"":
         states += EVERYWHERE
+
     found: dict[tuple[bytes, bytes], Job] = {}
     for state in states:
         try:
@@ -228,16 +236,19 @@ def job_table(
         ]
         for job in jobs
     ]
+
     if any(job.key != queue_of(job.key) for job in jobs):
         columns.insert(0, Column("Partition", is_name=True))
         for row, job in zip(rows, jobs, strict=True):
             row.insert(0, printable(job.key))
+
     if any(job.reason for job in jobs):
         has_waits = any(job.state == "suspended" for job in jobs)
         title = "Reason" if has_waits else "Last failure"
         columns.append(Column(title, is_name=True, drop_order=1 if any(found) else 0))
         for row, job in zip(rows, jobs, strict=True):
             row.append(reason_line(job.reason))
+
     if any(found):
         columns.append(Column("Found in", is_name=True))
         for row, where in zip(rows, found, strict=True):

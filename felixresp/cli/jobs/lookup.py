@@ -31,7 +31,9 @@ def named_job(
     if job is None:
         refuse_succeeded(server, queue, id_)
         raise missing_job(server, queue, id_)
-    if job.state == "finished":  # Its entry is deleted a moment later.
+    # A finished job's entry stays in the stream for a moment, but the job may be in the
+    # history already.
+    if job.state == "finished":
         refuse_succeeded(server, queue, job.id)
     return job
 

@@ -75,11 +75,13 @@ RESUME = _Command("resume", "Deliver the jobs of a paused group or key again.")
 def _set_paused(server: Client, args: Namespace) -> int:
     queue = named_queue(server, args)
     require_group(queue, f"to {args.verb}")
+
     keys, group, name = queue.group_keys, queue.group, queue_name(queue)
     where = f" in {counted(len(keys), 'partition')}" if len(keys) > 1 else ""
     if not confirmed(f"{args.verb.capitalize()} {name}{where}?", args):
         print("Nothing was changed.")
         return 1
+
     errors = server.run(pause_or_resume(args.verb, keys, group))
     done = len(keys) - len(errors)
     if 0 < done < len(keys):
@@ -87,6 +89,7 @@ def _set_paused(server: Client, args: Namespace) -> int:
         print(f"{name} is {args.verb}d in {share}.", file=sys.stderr)
     if errors:
         raise errors[0]
+
     state = {
         "key": queue.key,
         "group": group,

@@ -41,7 +41,10 @@ def read_restart(args: Namespace, group: bytes) -> Restart | None:
 def warn_of_orphans(
     server: Client, group: bytes, named: Sequence[tuple[bytes, bytes]]
 ) -> None:
-    """Warn of the orphans among these keys and entry IDs, which are redriven anyway."""
+    """Warn of orphans among these keys and entry IDs, which are redriven anyway.
+
+    An orphan is a workflow's child whose parent has caught its failure or is gone.
+    """
     orphans = Orphans(group)
     try:
         server.run(orphans.find(named))
@@ -53,7 +56,8 @@ def warn_of_orphans(
 
 
 class OrphanNotes:
-    """Prints what is left out before the question, and again if that has changed."""
+    """Prints which orphans are left out: before the confirmation, and afterwards only
+    the lines that have changed."""
 
     def __init__(self, orphans: Orphans, args: Namespace) -> None:
         self._orphans, self._printed = orphans, list[str]()

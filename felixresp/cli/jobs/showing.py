@@ -32,11 +32,15 @@ def show(server: Client, args: Namespace) -> int:
     job = only_job(server, find_job(queue.keys, queue.group, id_), id_)
     if job is None:
         job = _record_or_error(server, queue, id_, as_json=args.json)
-    elif job.state == "finished":  # Its entry is deleted a moment later.
+    elif job.state == "finished":
+        # A finished job's entry stays in the stream for a moment, so look for the job's
+        # record in the history.
         job = server.run(find_record([job.key], queue.group, job.id)) or job
+
     ended = Located("")
     if job.state == "finished" and queue.is_of_tasks:
         ended = _stored_result(server, [job.key], job.own_id)
+
     if job.state == SUCCEEDED:
         _print_record(job, queue, as_json=args.json)
     elif args.json:
@@ -60,15 +64,21 @@ def show(server: Client, args: Namespace) -> int:
 def _record_or_error(
     server: Client, queue: QueueGroup, id_: bytes, *, as_json: bool
 ) -> Job:
-    """Return the record of a job that has left its queue. Without one, print its result
-    and raise FatalError all the same: scripts poll for that exit status."""
+    """Return the history's record of a job that has left its queue.
+
+    Without a record, print the job's result if there is one, but still raise
+    FatalError: scripts poll for that exit status.
+    """
     found = _stored_result(server, queue.keys, id_)
     notes = ["Its state is unknown."] if found.state == "unknown" else []
-    # With any other result, a record is that of an earlier job with this ID.
+
+    # The history records only successes. If the result is anything else, a record would
+    # belong to an earlier job with the same ID.
     if found.state == SUCCEEDED or not found.result:
         if job := only_job(server, find_record(queue.keys, queue.group, id_), id_):
             return job
         notes.append(history_note(server.run(read_history(queue))))
+
     if found.result:
         _print_result(found, id_, as_json=as_json)
     raise missing_job(

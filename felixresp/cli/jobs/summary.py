@@ -59,15 +59,18 @@ def _run(server: Client, args: Namespace) -> int:
     queue = named_queue(server, args)
     summary = Summary(queue.keys, queue.group, [args.state], read_filter(args))
     complete(server, summary)
+
     if args.json:
         for group in summary.groups:
             print(json_line(group))
         return 0
+
     jobs = counted(summary.count, f"{args.state} job")
     print(f"{jobs}{with_key(args.job_key)} in {queue_name(queue)}")
     if not (groups := summary.groups[:_SHOWN]):
         explain_no_match(summary.filter)
         return 0
+
     print("", *_table(groups, args.state, queue.now), sep="\n")
     if others := summary.count - sum(one.count for one in groups):
         print(f"{number(others)} more are in other groups: filter with --text.")
@@ -83,6 +86,7 @@ def _table(groups: Sequence[Group], state: str, now: int) -> Iterator[str]:
     has_reasons = state == "retrying" or any(one.pattern for one in groups)
     if has_reasons:
         columns += Column("Pattern", is_name=True), Column("Reason", is_name=True)
+
     rows = []
     for group in groups:
         row = [

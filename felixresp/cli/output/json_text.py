@@ -23,6 +23,7 @@ def _plain(data: Any) -> Any:
             return data.decode()
         except UnicodeDecodeError:
             return {"hex": data.hex()}
+
     if is_dataclass(data):
         return {one.name: _plain(getattr(data, one.name)) for one in fields(data)}
     if hasattr(data, "_asdict"):

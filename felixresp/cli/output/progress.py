@@ -92,6 +92,7 @@ class Report:
 
 def _add_name(by_text: dict[str, list[bytes]], text: str, name: bytes) -> None:
     names = by_text.setdefault(text, [])
+    # Keep one name more than is shown, to know when to print "and more".
     if len(names) <= SHOWN_MAX:
         names.append(name)
 

@@ -31,6 +31,7 @@ def draw(
     widths = [max(map(width, cells)) for cells in zip(*lines, strict=True)]
     if max_width:
         widths = _fit(columns, widths, max_width)
+
     for number, line in enumerate(lines):
         drawn = []
         for column, cell, column_width in zip(columns, line, widths, strict=True):

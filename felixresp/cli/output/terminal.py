@@ -72,6 +72,7 @@ class Terminal:
         """Redraw until Ctrl-C, then leave the last frame on the screen."""
         signal.signal(signal.SIGINT, signal.default_int_handler)
         signal.signal(signal.SIGTERM, _exit_on_signal)
+
         clock, lines = SystemClock(), list[str]()
         if self.is_tty:
             _write(_ENTER)

@@ -65,6 +65,7 @@ def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
         " short for 'felixresp cron list QUEUE'.",
     )
     commands = top.add_subparsers(required=True, metavar="COMMAND")
+
     command = commands.add_parser("list", help="list all schedules (the default)")
     describe(command, _LIST, _LIST_EPILOG)
     command.add_argument(
@@ -73,12 +74,14 @@ def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
     text = "only schedules with this in their queue, name or fields"
     command.add_argument("--text", default="", help=text)
     command.set_defaults(act=_list)
+
     command = commands.add_parser("run", help="enqueue a schedule's job now")
     describe(command, _RUN, _RUN_EPILOG)
     command.add_argument("key", metavar="queue", help="name of the queue")
     command.add_argument("name", help="name of the schedule, or of its task")
     add_yes(command)
     command.set_defaults(act=_run)
+
     return top, commands.choices
 
 
@@ -90,7 +93,7 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _schedules(server: Client, text: bytes) -> tuple[list[CronRow], int]:
-    """All that match, and the server's time."""
+    """Return all schedules that match the text, and the server's time."""
     rows, start, down = list[CronRow](), (b"", b""), 0
     while True:
         page = read_cron_page(server.ask(*cron_request(start, _PAGE, text)), _PAGE)
@@ -114,6 +117,7 @@ def _list(server: Client, args: Namespace) -> int:
         rows = _of_queue(rows, args.queue)
         if not rows:
             require_stream(server, args.queue, "it has no cron schedules")
+
     if args.json:
         for row in rows:
             print(json_line(row))
@@ -159,15 +163,18 @@ def _run(server: Client, args: Namespace) -> int:
     key, name = os.fsencode(args.key), os.fsencode(args.name)
     rows, now = _schedules(server, name)
     row = _named_schedule(_of_queue(rows, key), key, name)
+
     if not (args.yes or args.json):
         print(*_table([row], now), reports.run_effect(row, now), sep="\n")
     if not confirmed("Run this schedule now?", args):
         print("Nothing was changed.")
         return 1
+
     entry_id = server.ask("XCRON", "RUN", row.key, row.name)
     if entry_id is None:
         msg = "nothing was changed: the schedule has been deleted"
         raise FatalError(msg)
+
     job_id = row.job_id(entry_id)
     found = {"key": row.key, "id": entry_id, "job_id": job_id}
     print(json_line(found) if args.json else f"Enqueued job {printable(job_id)}.")
@@ -175,11 +182,14 @@ def _run(server: Client, args: Namespace) -> int:
 
 
 def _named_schedule(rows: Sequence[CronRow], key: bytes, name: bytes) -> CronRow:
+    """Return the one schedule with this name, or else with this task. Raises FatalError
+    if there is none, or several."""
     found = [row for row in rows if row.name == name] or [
         row for row in rows if (b"task", name) in row.fields
     ]
     if len(found) == 1:
         return found[0]
+
     msg = f"{printable(key)} has no cron schedule {printable(name)}"
     msg += f": see {hint('cron list')}"
     if found:

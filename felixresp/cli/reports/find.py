@@ -90,8 +90,10 @@ def _run(server: Client, args: Namespace) -> int:
     )
     while not search.is_done:
         server.run(search.step())
+
     is_found = bool(search.jobs or search.results)
     others = [] if is_found else server.run(other_databases())
+
     if args.json:
         results = [asdict(one) | {"status": one.status} for one in search.results]
         found = {"jobs": search.jobs, "results": results, "other_databases": others}
@@ -105,6 +107,7 @@ def _run(server: Client, args: Namespace) -> int:
             text := history_note(server.run(history_without(search.ids)))
         ):
             print(f"\n{text}")
+
     note(*_notes(search))
     return 0 if is_found else 1
 
@@ -133,8 +136,10 @@ def _text_notes(word: bytes, text: TextSearch) -> Iterator[str]:
         yield f"More than {QUEUE_ROWS} jobs match in {printable(one.name)}: {command}"
     if others := crowded[_HINTS_MAX:]:
         yield f"More also match in {some_queues(others)}."
+
     if unfinished := [one for one in queues if one.scans_left]:
         yield f"The search stopped before the end of {some_queues(unfinished)}."
+
     yield from without_history(queues)
     if with_history := [one for one in queues if one.has_history]:
         shortest = max(with_history, key=lambda one: one.history_ms)
@@ -153,9 +158,11 @@ def _lines(terminal: Terminal, search: WordSearch) -> Iterator[str]:
         yield f"The search stopped there: more jobs may {what}."
     elif not (search.jobs or search.results):
         yield from terminal.paragraph(NOT_FOUND)
+
     if search.jobs:
         yield ""
         yield from _table(terminal, search)
+
     for result in search.results:
         kind, text = result.content()
         yield f"\n{terminal.paint(result_title(result), BOLD)}"
@@ -187,10 +194,12 @@ def _table(terminal: Terminal, search: WordSearch) -> Iterator[str]:
         ]
         for one in search.jobs
     ]
+
     if any(one.job.reason for one in search.jobs):
         columns.append(Column("Reason", is_name=True, drop_order=1))
         for row, one in zip(rows, search.jobs, strict=True):
             row.append(reason_line(one.job.reason))
+
     if search.with_text:
         columns.append(Column("Found in", is_name=True))
         places = ["ID or name"] * len(search.exact) + [

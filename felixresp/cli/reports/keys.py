@@ -88,6 +88,7 @@ def _run(server: Client, args: Namespace) -> int:
     if not 0 < args.count <= ROWS_MAX:
         msg = f"--count must be between 1 and {ROWS_MAX}"
         raise FatalError(msg)
+
     queue = named_queue(server, args)
     require_group(queue, "that could have keys")
     only = "paused" if args.paused else "failing" if args.failing else ""
@@ -98,6 +99,7 @@ def _run(server: Client, args: Namespace) -> int:
         )
     except ReplyError as error:
         raise FatalError(refusal(error, "keys")) from None
+
     if args.json:
         print(json_line({"keys": found.keys, "exact": found.exact, "rows": found.rows}))
     else:
@@ -112,6 +114,7 @@ def _lines(queue: QueueGroup, found: KeyList, only: str) -> Iterator[str]:
         yield PARTIAL
     if not found.rows:
         return
+
     yield ""
     yield from _table(found.rows, queue.now)
     if more := found.keys - len(found.rows):
@@ -134,6 +137,7 @@ def _table(rows: Sequence[KeyRow], now: int) -> Iterator[str]:
         )
         for row in rows
     ]
+
     used = [at for at in range(len(_COLUMNS)) if any(line[at] for line in cells)]
     return Terminal().table(
         [_COLUMNS[at] for at in used], [[line[at] for at in used] for line in cells]
@@ -141,8 +145,8 @@ def _table(rows: Sequence[KeyRow], now: int) -> Iterator[str]:
 
 
 def _can_be_named(key: bytes) -> bool:
-    """Tell whether --key can pause this key. A shell cuts it at a zero byte, and its
-    start could be another key."""
+    """Tell whether --key can name this key. A shell would cut it at a zero byte, and
+    the part before that could be another key."""
     return 0 < len(key) <= NAME_BYTES_MAX and b"\0" not in key
 
 

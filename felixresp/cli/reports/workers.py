@@ -81,6 +81,7 @@ def _run(server: Client, args: Namespace) -> int:
     if args.count < 1 or not 0 < args.jobs <= JOBS_MAX:
         msg = f"--count must be at least 1, and --jobs between 1 and {JOBS_MAX}"
         raise FatalError(msg)
+
     roster = read_roster(server.ask(*LIST), os.fsencode(args.text))
     if args.queue is not None:
         roster = _roster_of_queue(server, roster, args.queue)
@@ -88,10 +89,12 @@ def _run(server: Client, args: Namespace) -> int:
     workers = read_workers((server.ask(*one) for one in requests), args.jobs)
     if roster.shards_down:
         print(reports.shards_down(roster.shards_down), file=sys.stderr)
+
     if args.json:
         for worker in workers:
             print(json_line(worker))
         return 0
+
     print(f"{reports.roster_summary(roster)}.")
     if workers:
         rows = [row for worker in workers for row in _rows(worker, roster.now)]
@@ -119,7 +122,7 @@ def _roster_of_queue(server: Client, roster: Roster, queue: bytes) -> Roster:
 
 
 def _rows(worker: Worker, now: int) -> Iterator[list[str]]:
-    """Only a worker's first row names it."""
+    """Yield a row for each of the worker's jobs. Only the first names the worker."""
     name = printable(worker.name) + ("" if worker.connected else " (disconnected)")
     first = [name, number(worker.running)]
     if not worker.jobs:

@@ -60,7 +60,7 @@ def _grow(args: Namespace) -> int:
     if is_url(args.store):
         settings = partial(Settings, store_allow=args.store_allow)
         address = postgresql_address(settings(store=args.store))
-        # It needs asyncpg, which is optional.
+        # Imported late, because the module needs asyncpg, which is optional.
         from felixresp.shards.grow import postgresql  # noqa: PLC0415
 
         place = ""

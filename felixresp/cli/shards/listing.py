@@ -36,13 +36,13 @@ _COLUMNS = (
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """A shard, with the keys of ``--json``."""
+    """A shard's row. The field names are the keys of ``--json``."""
 
     shard: int
     first_slot: int
     last_slot: int
-    databases: Sequence[int]  # Those that it has whole.
-    store: str | None  # Another PostgreSQL.
+    databases: Sequence[int]  # The databases that lie wholly in this shard.
+    store: str | None  # Set if the shard is stored in another PostgreSQL server.
     owner: str | None
     standbys: Sequence[str]
     keys: int | None
@@ -64,9 +64,11 @@ def _list(args: Namespace) -> int:
         _describe_shard(s, survey, reports.get(s.id)) for s in sorted(survey.shards)
     ]
     warnings = list(_warnings(rows, survey, reports, shared=is_url(args.store)))
+
     if args.json:
         print(json_line({"shards": rows, "warnings": warnings}))
         return 0
+
     terminal = Terminal()
     print(*terminal.table(_COLUMNS, [_cells(row) for row in rows]), sep="\n")
     for row in rows:
@@ -91,6 +93,7 @@ def _describe_shard(shard: Shard, survey: Survey, report: Report | None) -> List
     owner = next((_process_name(each.process) for each in alive if each.owns), None)
     names = {node: name for name, node in survey.names.items()}
     slots = range(shard.first_slot, shard.last_slot + 1)
+
     return Listed(
         shard.id,
         shard.first_slot,
@@ -142,6 +145,7 @@ def _warnings(
         ids := [row.shard for row in rows if row.owner and not row.standbys]
     ):
         yield f"there is no standby for {_shards(ids)}"
+
     for running in survey.running.values():
         for each in running:
             if not (each.process.supervised or each.silent):
@@ -154,6 +158,7 @@ def _warnings(
             )
     for node, peer in sorted(survey.unreachable):
         yield f"the node at {node} cannot reach the one at {peer}"
+
     by_digest: dict[str, list[int]] = {}
     for row in rows:
         if row.owner and row.shard in reports:
@@ -161,6 +166,7 @@ def _warnings(
     if len(by_digest) > 1:
         groups = "; ".join(map(_shards, by_digest.values()))
         yield f"users or settings differ between these: {groups}"
+
     if len(rows) == 1 and 0 in reports and reports[0].cross_slot_s:
         last = datetime.fromtimestamp(reports[0].cross_slot_s, UTC)
         yield (

@@ -31,15 +31,19 @@ _CHECKPOINT_S = 600.0  # How long the running checkpoints may take.
 
 
 def shard_ports(server: Client) -> list[int]:
-    """Empty unless there are several shards."""
+    """Return the shards' ports, or an empty list unless there are several shards."""
     reply = ask_patiently(server, "SHARDS")
     return [] if _is_unknown(reply) else list(checked([reply])[0])
 
 
 def start_all(server: Client, ports: list[int], stack: ExitStack) -> list[Source]:
-    """Open a connection for each shard, as a router serves one request of each at a
-    time. They start in order, so that of two backups at once only one is refused."""
-    server.close()  # So each copy opens its own.
+    """Start a backup on each shard, over a connection of its own: a router serves one
+    request of a connection at a time.
+
+    The shards start in order, so that of two concurrent backups only one is refused.
+    """
+    # Close first, so that each copy of the client opens its own connection.
+    server.close()
     sources = []
     for id_ in range(len(ports)):
         client = stack.enter_context(closing(copy(server)))
@@ -54,7 +58,10 @@ def start_all(server: Client, ports: list[int], stack: ExitStack) -> list[Source
 def _start_shard(
     server: Client, ports: list[int], id_: int, stack: ExitStack
 ) -> Client:
-    """A router passes the request on, and a shard redirects it."""
+    """Start one shard's backup, and return the connection that has it.
+
+    A router passes the request on, and a shard redirects it.
+    """
     word = f"{id_}/{len(ports)}"
     try:
         start(server, word)
@@ -62,12 +69,15 @@ def _start_shard(
         reply = error
     else:
         return server
+
     server.close()
     if str(reply).startswith("MOVED "):
         host, _, port = str(reply).rsplit(maxsplit=1)[-1].rpartition(":")
         shard = stack.enter_context(closing(_connect(server, int(port), host)))
         start(shard, word)
         return shard
+
+    # An earlier release cannot start a shard by number: use the shard's own port.
     if not _is_unknown(reply):
         raise reply
     shard = stack.enter_context(closing(_connect(server, ports[id_])))
@@ -92,8 +102,9 @@ def _connect(server: Client, port: int, host: str = "") -> Client:
 def synchronize(sources: Sequence[Source]) -> bool:
     """Replace the snapshots by ones of a single moment. Returns False if a node's
     release cannot do that."""
-    # An earlier router asks the wrong shard, which has no backup for this connection.
-    # Neither has a shard that has just restarted, but then READ fails too.
+    # A router of an earlier release sends PREPARE to the wrong shard, which answers
+    # that this connection has no backup. A shard that has just restarted answers the
+    # same, but then READ fails too.
     supported = [
         source
         for source, reply in ask_together(sources, "PREPARE").items()
@@ -103,11 +114,13 @@ def synchronize(sources: Sequence[Source]) -> bool:
         for source in supported:
             start(source.client, f"{source.shard}/{len(sources)}")
         return False
+
     for _ in range(_ATTEMPTS):
         _prepare(sources)
         ask_together(sources, "PAUSE")
         if not (not_paused := _unconfirmed(ask_together(sources, "RESUME"))):
             return True
+
     names = name_shards([sources.index(source) for source in not_paused]).decode()
     msg = (
         f"the backup was not completed: in {_ATTEMPTS} attempts the shards were never"
@@ -130,6 +143,7 @@ def _prepare(sources: Sequence[Source]) -> None:
 
 
 def _unconfirmed(replies: Mapping[Source, object]) -> list[Source]:
+    """Return the sources that did not answer 1. Raises at any error but BUSY."""
     for source, reply in replies.items():
         if isinstance(reply, ReplyError) and not str(reply).startswith("BUSY"):
             raise source.failure(reply)

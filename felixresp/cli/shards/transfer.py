@@ -26,16 +26,18 @@ from felixresp.storage.survey import StoredMap
 
 
 async def restore(folder: Path, location: str, store_allow: str) -> str:
-    """Returns where the data is now."""
+    """Restore a folder's files, one for each shard. Return where the data is now."""
     files = read_index(folder)
     for path in files:
         check_head(path)
+
     async with _filling(location, store_allow, len(files)) as (target, shards):
         backups = [BackupFile(path) for path in files]
         for shard, backup in zip(shards, backups, strict=True):
             store, keys = target.open_empty(shard)
             with closing(store):
                 fill(store, keys, backup.reader(), backup.next_number)
+
             store, keys = target.open(shard)
             with closing(store):
                 if _count_own(keys, shard) < sum(map(len, keys.databases)):
@@ -50,17 +52,21 @@ async def restore(folder: Path, location: str, store_allow: str) -> str:
 async def move(
     source: str, location: str, store_allow: str
 ) -> tuple[int, str, str, set[bytes]]:
-    """Returns the number of keys, both places, and the settings that are not moved."""
+    """Copy each shard of a stopped store. Return the number of keys, both places, and
+    the settings that are not moved."""
     count = 0
     settings: set[bytes] = set()
+
     with closing(open_map(settings_for(source, store_allow))) as old_map:
-        await old_map.create(1)  # Keeps the map, and locks a directory.
+        # This leaves an existing map as it is, and locks a data directory.
+        await old_map.create(1)
         olds = await _stopped_shards(old_map)
         async with _filling(location, store_allow, len(olds)) as (target, news):
             for old_shard, new_shard in zip(olds, news, strict=True):
                 count += _move_shard(
                     (source, old_shard), (target, new_shard), store_allow, settings
                 )
+
             if await _stopped_shards(old_map) != olds:
                 msg = f"{old_map.place} has grown meanwhile"
                 raise StoreError(msg)
@@ -82,7 +88,9 @@ def _move_shard(
             fill(new, new_keys, records, old_keys.ledger.next_number)
         if isinstance(old, SharedStore):
             settings.update(old.load_settings())
-    # After a split it may still have the other half's keys, and drops them later.
+
+    # After a split, the source shard may still hold the other half's keys. Mark the
+    # copy as narrowed, so that its server drops them.
     if not is_url(target.location):
         try:
             set_narrowed(
@@ -95,6 +103,7 @@ def _move_shard(
 
 
 def _count_own(keys: Keyspace, shard: Shard) -> int:
+    """Count the keys whose slots belong to the shard."""
     return sum(
         shard.first_slot <= key_slot(value.db, value.key) <= shard.last_slot
         for database in keys.databases
@@ -112,9 +121,12 @@ async def _filling(
         closing(Target(location, store_allow)) as target,
         closing(open_map(settings_for(location, store_allow))) as stored,
     ):
-        if is_url(location):  # Unsharded data must not get a map.
+        # Check the target as one store first: if it has unsharded data, it must be
+        # refused before it gets a shard map.
+        if is_url(location):
             with suppress(Sharded), closing(target.open_empty(None)[0]):
                 target.begin()
+
         await stored.create(count, is_target=True)
         shards = await _stopped_shards(stored)
         if len(shards) != count:
@@ -123,15 +135,17 @@ async def _filling(
                 " name a new store"
             )
             raise StoreError(msg)
+
         for shard in shards:
             target.open_empty(shard)[0].close()
+
         target.begin()
         yield target, shards
         target.finish()
 
 
 async def _stopped_shards(stored: StoredMap) -> list[Shard]:
-    """By ID."""
+    """Return the shards, sorted by ID. Raises StoreError if a node is running."""
     survey = await stored.survey()
     for (host, port), alive in survey.machines.items():
         if alive:

@@ -32,7 +32,8 @@ def serve(directory: str, flags: Sequence[str], state: State) -> None:
     _restore(settings, state)
     _choose_port(settings)
     clock = SystemClock()
-    clock.set_ahead(state.clock_ahead_ms)  # Before the recovery, which reads the clock.
+    # Set the clock first, because recovery reads it.
+    clock.set_ahead(state.clock_ahead_ms)
     try:
         app.run(settings, partial(_on_ready, settings), clock)
     except app.StartError as error:
@@ -40,11 +41,13 @@ def serve(directory: str, flags: Sequence[str], state: State) -> None:
 
 
 def _read_settings(directory: str, flags: Sequence[str]) -> Settings:
-    """Exits on a usage error, or if the server would get other data."""
+    """Parse the flags. Exits on a usage error, or if they would make the server use
+    anything but its temporary directory."""
     arguments = ["--dir", directory, "--port", "0", *flags]
     command_line = CommandLine(arguments)
     if others := command_line.actions + command_line.files:
         _refuse(f"{others[0]} is no setting; pass only flags such as --group-mode")
+
     settings = read(arguments, {})
     assert settings is not None
     if settings.dir != directory:
@@ -53,7 +56,9 @@ def _read_settings(directory: str, flags: Sequence[str]) -> Settings:
         _refuse(f"{_OWN_DATA}; leave out --store")
     if settings.shards:
         _refuse("a server for tests is a single process; leave out --shards")
-    if settings.aclfile:  # It would be looked for in the new, empty directory.
+
+    # The server would look for a relative path in its new, empty directory.
+    if settings.aclfile:
         settings.aclfile = os.path.abspath(settings.aclfile)
     return settings
 
@@ -73,7 +78,8 @@ def _restore(settings: Settings, state: State) -> None:
 
 
 def _choose_port(settings: Settings) -> None:
-    """Pick the URL's port where port 0 would give none, or one for each address."""
+    """Pick a free port, in the cases where port 0 would open no TCP port, or a
+    different one for each address."""
     if settings.port:
         return
     if settings.tls_port or settings.unixsocket or len(settings.bind.split()) != 1:

@@ -26,7 +26,8 @@ def url_of(address: str, password: str) -> str:
 
 
 def encode_start(flags: Sequence[str], state: State) -> str:
-    """The line for the server's stdin, where ``ps`` shows no password."""
+    """Return the first line for the server's stdin. As arguments, the flags would show
+    a password in ``ps``."""
     return json.dumps([flags, state]) + "\n"
 
 

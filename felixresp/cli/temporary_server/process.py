@@ -23,7 +23,7 @@ _STOP_TIMEOUT_S = 30
 
 
 class DidNotStart(Exception):
-    """The message contains the server's output."""
+    """The server did not start. The message contains its output."""
 
     def __init__(self, message: str, status: int = 1) -> None:
         super().__init__(message)
@@ -48,7 +48,7 @@ class TemporaryServer:
 
     @property
     def is_running(self) -> bool:
-        """Only the process that has started the server can tell."""
+        """Whether the server runs. Only the process that has started it can tell."""
         return self._process is not None and self._process.poll() is None
 
     @property
@@ -64,18 +64,27 @@ class TemporaryServer:
     def close(self) -> None:
         """Stop the server and delete its data. A fork closes only its pipes."""
         if not self.is_ours:
-            with self._process or nullcontext():  # It has no child to wait for.
+            # The server is not a fork's child, so this closes the pipes and does not
+            # wait.
+            with self._process or nullcontext():
                 return
+
         if self._process is not None:
-            self._process.terminate()  # A fork of ours may hold its stdin open.
+            # Closing stdin would not stop the server, because a fork of this process
+            # may hold that pipe open.
+            self._process.terminate()
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(_STOP_TIMEOUT_S)
         self._kill()
-        shutil.rmtree(self._directory, ignore_errors=True)  # A killed server leaves it.
+        # A server deletes its own directory, unless it was killed.
+        shutil.rmtree(self._directory, ignore_errors=True)
 
     def _start(self, flags: Sequence[str], state: State) -> str:
-        """Return the URL. Later output is never read, which is safe: the log drops
-        lines rather than block."""
+        """Start the server, and return its URL.
+
+        Its later output is never read, which is safe: the log drops lines rather than
+        block.
+        """
         process = self._process = subprocess.Popen(
             module_command("felixresp.cli.temporary_server", self._directory),
             stdin=subprocess.PIPE,
@@ -89,9 +98,12 @@ class TemporaryServer:
         )
         assert process.stdin is not None
         assert process.stdout is not None
-        with suppress(BrokenPipeError):  # Its output says why it has ended.
+
+        # If the server has ended already, its output, read below, says why.
+        with suppress(BrokenPipeError):
             process.stdin.write(encode_start(flags, state))
             process.stdin.flush()
+
         output = ""
         for line in process.stdout:
             if line.startswith(READY):
@@ -103,7 +115,8 @@ class TemporaryServer:
     def _kill(self) -> None:
         process, self._process = self._process, None
         if process is not None:
-            with suppress(BrokenPipeError), process:  # It closes the pipes, and waits.
+            # Leaving the block closes the pipes and waits for the process.
+            with suppress(BrokenPipeError), process:
                 process.kill()
 
 

@@ -95,6 +95,8 @@ def _run_beside_server(flags: Sequence[str], command: Sequence[str]) -> int:
 
 def _environment(url: str) -> dict[str, str]:
     environment = os.environ | dict.fromkeys(_URL_VARIABLES, url)
-    environment["FELIXRESP_TEST"] = "1"  # The fixtures then warn of their own server.
-    environment.pop("FELIXRESP_PASSWORD", None)  # It is for the URL that was replaced.
+    # With this set, the pytest fixtures warn that they start a second server.
+    environment["FELIXRESP_TEST"] = "1"
+    # The password belongs to the server whose URL was just replaced.
+    environment.pop("FELIXRESP_PASSWORD", None)
     return environment

@@ -18,7 +18,10 @@ _POLL_S = 0.1
 
 
 class Leftovers:
-    """Create it before the command starts. SIGCHLD must be blocked."""
+    """Adopts and ends a command's orphans.
+
+    Create it before the command starts. SIGCHLD must be blocked.
+    """
 
     def __init__(self) -> None:
         self._spared = _children()
@@ -30,7 +33,7 @@ class Leftovers:
             reap_orphans(lambda pid: pid == command_pid or pid in self._spared)
 
     def end(self) -> None:
-        """Call this after the command has been reaped."""
+        """Terminate the orphans, then kill those that stay. Reap the command first."""
         kill_at, terminated = seconds() + _GRACE_S, set[int]()
         while pids := _children() - self._spared:
             for pid in pids:
@@ -39,9 +42,10 @@ class Leftovers:
                         os.kill(pid, signal.SIGKILL)
                     elif pid not in terminated:
                         os.kill(pid, signal.SIGTERM)
-                except PermissionError:  # It runs as another user.
+                except PermissionError:  # The process runs as another user.
                     self._spared.add(pid)
             terminated |= pids
+
             signal.sigtimedwait([signal.SIGCHLD], _POLL_S)
             for pid in pids:
                 os.waitpid(pid, os.WNOHANG)

@@ -1,4 +1,4 @@
-"""Run a command, and pass on the signals that it has not got itself.
+"""Run a command, and forward only the signals that did not reach it directly.
 
 A second SIGINT would cut a test's teardown short. With a terminal, the command stays in
 our process group, so that a debugger, Ctrl-C and Ctrl-Z work. Without one it gets a
@@ -23,20 +23,23 @@ from felixresp.system.support import IS_LINUX
 
 _FROM_KEYBOARD = {signal.SIGINT, signal.SIGQUIT}
 _FORWARDED = {*_FROM_KEYBOARD, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2}
-if not STARTED_WITH_NOHUP:  # Otherwise the command must inherit that it is ignored.
+# Under nohup, SIGHUP stays ignored, so that the command inherits that.
+if not STARTED_WITH_NOHUP:
     _FORWARDED.add(signal.SIGHUP)
 _AWAITED = {*_FORWARDED, signal.SIGCHLD}
 _WATCHDOG = "import os; os.read(0, 1); os.killpg(0, 9)"
 
 
 class Runner:
-    """From its creation on, no signal but SIGKILL cuts a start or a cleanup short."""
+    """Runs the command. Once it exists, only SIGKILL interrupts a start or a
+    cleanup."""
 
     def __init__(self) -> None:
         self._early_signals: list[int] = []
         for number in _FORWARDED:
             signal.signal(number, lambda got, _: self._early_signals.append(got))
-        signal.signal(signal.SIGCHLD, lambda *_: None)  # macOS would discard it.
+        # Without a handler, macOS discards SIGCHLD before sigwait() can see it.
+        signal.signal(signal.SIGCHLD, lambda *_: None)
 
     def run(self, command: Sequence[str], environment: Mapping[str, str]) -> int:
         """Return the exit status, or the negative number of a signal. Raises OSError
@@ -46,6 +49,7 @@ class Runner:
             stack.callback(signal.pthread_sigmask, signal.SIG_SETMASK, mask)
             if self._early_signals:
                 return -self._early_signals[0]
+
             group = None if _has_terminal() else stack.enter_context(_new_group())
             leftovers = Leftovers()
             process = subprocess.Popen(
@@ -56,6 +60,7 @@ class Runner:
                 preexec_fn=partial(_prepare, os.getpid()),  # noqa: PLW1509  # No threads.
             )
             stack.callback(leftovers.end)
+
             while process.poll() is None:
                 number, is_from_keyboard = _next_signal()
                 if number == signal.SIGCHLD:
@@ -90,7 +95,7 @@ def _new_group() -> Iterator[int]:
 
 
 def _prepare(parent_pid: int) -> None:
-    """Runs in the command's process, before the exec."""
+    """Reset the signals in the command's process, before the exec."""
     for number in _FORWARDED:
         signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _AWAITED)
@@ -99,8 +104,8 @@ def _prepare(parent_pid: int) -> None:
 
 
 def _next_signal() -> tuple[int, bool]:
-    """Wait for a signal. Also tell whether the terminal has sent it, and so to the
-    command too. Only Linux knows the sender."""
+    """Wait for a signal. Also tell whether it came from the keyboard, in which case the
+    command has received it too. Only Linux knows the sender."""
     if not IS_LINUX:
         number = signal.sigwait(_AWAITED)
         return number, number in _FROM_KEYBOARD
@@ -111,6 +116,7 @@ def _next_signal() -> tuple[int, bool]:
 
 def _signal_group(process: subprocess.Popen[bytes], group: int, number: int) -> None:
     with suppress(ProcessLookupError, PermissionError):
-        if os.getpgid(process.pid) != group:  # It has left, as timeout(1) does.
+        # The command has left the group, as timeout(1) does.
+        if os.getpgid(process.pid) != group:
             process.send_signal(number)
         os.killpg(group, number)

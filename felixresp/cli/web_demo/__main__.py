@@ -21,7 +21,7 @@ def _run(url: str) -> int:
     customers.open_shop()
     print("open", flush=True)
     Thread(target=customers.keep_ordering, daemon=True).start()
-    # Jobs fail on purpose, and their errors belong on the pages.
+    # Log almost nothing: jobs fail on purpose, and the dashboard shows their errors.
     app = f"{shop.__name__}:app"
     return worker.run(
         worker.Options(app, url=url, concurrency=50, log_level="critical")

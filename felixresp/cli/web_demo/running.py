@@ -26,9 +26,11 @@ def running_shop() -> Iterator[str]:
 
     The caller must exit afterwards, because the signals that stop it stay ignored.
     """
-    # An exception amid a start would leave a process that nothing waits for.
+    # Defer stop signals until both processes have started: an exception during a start
+    # would leave a process that nothing waits for.
     deferred: list[int] = []
     _on_stop_signals(lambda number, _: deferred.append(number))
+
     with temporary_server(*_SERVER_FLAGS) as port:
         url = f"redis://127.0.0.1:{port}"
         with _shop_process(url):
@@ -55,11 +57,13 @@ def _interrupt(number: int, _frame: object) -> NoReturn:
 def _shop_process(url: str) -> Iterator[None]:
     environment = plain_environment()
     environment.pop("DJANGO_SETTINGS_MODULE", None)  # A worker would load that project.
+
     with subprocess.Popen(
         module_command("felixresp.cli.web_demo", url),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        cwd=Path(__file__).parent,  # A worker prefers the modules of its directory.
+        # A worker imports from its current directory first, so avoid the user's.
+        cwd=Path(__file__).parent,
         env=environment,
         start_new_session=True,
     ) as process:

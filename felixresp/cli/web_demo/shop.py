@@ -15,7 +15,7 @@ from felixresp.tasks import App, Backoff, QueueFull, current_job
 
 HOUR = timedelta(hours=1)
 
-app = App("unix:///dev/null")  # No server, until the demo names its own.
+app = App("unix:///dev/null")  # A placeholder: the demo sets the real URL later.
 for _queue in ("orders", "payments", "shipping", "mail", "images", "reports"):
     app.configure_queue(_queue, history=1000)
 app.configure_queue("images", rate="1 3000", max_backlog=1000)
@@ -50,10 +50,12 @@ async def fulfil(order: str, customer: str, total: str, items: list[str]) -> str
     await job.astep("reserve stock", reserve, items)
     payment = charge.using(once=order, once_for=HOUR)
     await job.astep("request payment", payment.aenqueue, order, customer, total)
+
     try:
         await job.await_for("paid", bool, timeout=timedelta(minutes=10))
     except TimeoutError:
         return "not paid"
+
     parcels = [book_parcel.prepare(order, n + 1) for n in range(len(items))]
     await job.agather("ship", parcels)
     review = ask_for_review.using(key=customer, run_after=timedelta(minutes=15))
@@ -70,6 +72,7 @@ async def fulfil(order: str, customer: str, total: str, items: list[str]) -> str
 async def charge(order: str, customer: str, amount: str) -> str:
     job = current_job()
     await work(0.6)
+
     if order.endswith("13"):
         msg = f"the card of {customer} has no funds for {amount}"
         raise CardDeclined(msg)
@@ -79,6 +82,7 @@ async def charge(order: str, customer: str, amount: str) -> str:
     if _is_every(3, order) and job.attempt < 5:
         msg = f"pay.example.com: 502 Bad Gateway for {order}"
         raise ConnectionError(msg)
+
     if workflow := await fulfil.afind(order):
         await workflow.asignal("paid", value=True)
     await send_receipt.using(key=customer).aenqueue(customer, order)

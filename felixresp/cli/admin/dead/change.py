@@ -57,7 +57,9 @@ from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.queues.reasons import count_letters
 
 _DELETED = "can only be discarded: deleted from the stream"
-_EXPLAINED_MAX = 20  # Missing IDs that are looked up: each may read a whole history.
+# Only this many missing IDs are looked up in the history: each lookup may read all of
+# it.
+_EXPLAINED_MAX = 20
 _EPILOG = """
 examples:
   felixresp dead {0} mail 01a29bd4c552e0a1b6f3d98c47e25a10
@@ -117,6 +119,7 @@ def add_parsers(commands: Subparsers) -> None:
             help="preview the selection and change nothing",
         )
         add_yes(command)
+
         if change.name == "redrive":
             add_redrive_flags(command)
         command.set_defaults(
@@ -133,11 +136,13 @@ def _run(server: Client, args: Namespace) -> int:
     if len(ways) != 1:
         msg = "select dead letters in one way: by IDs, by filters or with --all"
         raise FatalError(msg)
+
     include_orphans = args.include_orphans or bool(args.id)
     selection = LetterSelection(
         args.change, queue.group, filter_, include_orphans=include_orphans
     )
     action = Action(args.change, selection, read_restart(args, queue.group))
+
     reasons: Sequence[Reason] = ()
     if args.id:
         _select_named(server, queue, selection, args)
@@ -145,6 +150,7 @@ def _run(server: Client, args: Namespace) -> int:
         _select_newest(server, queue, selection, args)
     else:
         reasons = _select_matches(server, queue, selection, args)
+
     with ending_by_signal(action):
         if not confirm_and_perform(server, queue, action, args, reasons):
             return 1
@@ -160,6 +166,7 @@ def _report(action: Action, reasons: Sequence[Reason], args: Namespace) -> int:
         print_result(action, args)
         if not (action.selection.count or action.selection.orphans.count):
             explain_no_match(action.selection.filter)
+
     sys.stdout.flush()
     for line in bulk.failures(action):
         warn(line)
@@ -176,8 +183,11 @@ def _queue_and_ids(server: Client, args: Namespace) -> QueueGroup:
 
 
 def _named_letters(server: Client, queue: QueueGroup, args: Namespace) -> list[Letter]:
-    """Find the dead letters by their IDs, or raise FatalError. An entry that is none is
-    skipped, but only after a group: otherwise it may be the group, mistyped."""
+    """Find the dead letters by their IDs, or raise FatalError.
+
+    An entry ID that is no dead letter is skipped with a warning, but only if a group
+    was named: otherwise that word may be a mistyped group.
+    """
     letters: dict[tuple[bytes, bytes], Letter] = {}
     missed = 0
     for id_ in dict.fromkeys(map(os.fsencode, args.id)):
@@ -185,6 +195,7 @@ def _named_letters(server: Client, queue: QueueGroup, args: Namespace) -> list[L
             found = server.run(find_letters(queue.group_keys, queue.group, id_))
         except AmbiguousID as error:
             raise in_several_partitions(id_, [job.key for job in error.jobs]) from None
+
         if not found:
             missing = f"{queue_name(queue)} has no dead letter {printable(id_)}"
             if (missed := missed + 1) <= _EXPLAINED_MAX:
@@ -248,9 +259,11 @@ def _select_matches(
     latest = next(newest_letters(server, queue, selection.filter, 1), None)
     if not latest:
         return ()
+
     selection.filter = selection.filter.before(latest[0].dead_at + 1)
     keys, options = queue.group_keys, selection.filter.options()
     server.run(selection.select_matches(keys, by_id=args.from_start))
+
     reasons = server.run(
         count_letters(keys, queue.group, *options, by_pattern=not args.json)
     )

@@ -85,10 +85,12 @@ def _lines(server: Client, args: Namespace) -> Iterable[str]:
     terminal = Terminal()
     if args.key is None:
         return _all_queues_lines(terminal, server, args)
+
     queue = named_queue(server, args, or_own_stream=True)
     require_group(queue, "that could have dead letters")
     filter_ = read_filter(server, args)
     count = ALL if args.all else args.count
+
     if args.json:
         letters = chain.from_iterable(newest_letters(server, queue, filter_, count))
         return (job_json(letter, filter_) for letter in letters)
@@ -105,8 +107,9 @@ def _all_queues_lines(
         raise FatalError(msg)
     if read_filter(server, args):
         warn("the filters are ignored: name a queue to apply them")
+
     options = "STATE", "dead", "SORT", "dead-letters", "COUNT", _GROUPS_MAX
-    if args.json:  # Its released lines are those of streams.
+    if args.json:  # As in earlier releases, JSON lines are about streams, not queues.
         overview = read_overview(server.ask("XOVERVIEW", *options))
         return _groups(terminal, overview, as_json=True)
     lines = _groups(terminal, server.run(ask_queues(*options)), as_json=False)
@@ -115,7 +118,8 @@ def _all_queues_lines(
 
 
 def _in_reasons(server: Client, queue: QueueGroup, filter_: Filter) -> Iterator[str]:
-    """Point to the reasons that have the text of --text, which searches only fields."""
+    """Suggest --reason-contains if a reason has the text of --text, which searches only
+    the fields."""
     text = filter_.text
     if not text or filter_.reason_contains:
         return
@@ -139,6 +143,7 @@ def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterato
     if as_json:
         yield from (json_line({"key": key, "group": group}) for key, group in found)
         return
+
     where = " in the shards that are up" if overview.missing_shards else ""
     yield terminal.paint(counted(overview.dead_letters, "dead letter") + where, BOLD)
     if overview.retrying:
@@ -146,6 +151,7 @@ def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterato
         yield f"{jobs} retrying: {hint('queues', sort='retrying')}"
     if not found:
         return
+
     yield ""
     columns = (
         Column("Queue", is_name=True),
@@ -172,6 +178,7 @@ def _letters(
     reasons, which would scan every entry a second time."""
     target = f"{printable(queue.key)} {printable(queue.group)}"
     now = server_time(server)
+
     reasons: Sequence[Reason] = ()
     if filter_.reads_entries:
         what = "task" if filter_.text is None else "text"
@@ -188,6 +195,7 @@ def _letters(
             return
         yield ""
         yield from reason_lines(terminal, reasons, now)
+
     listed = 0
     pages = newest_letters(
         server, queue, filter_, count, on_progress=terminal.show_scanned
@@ -196,12 +204,14 @@ def _letters(
         listed += len(letters)
         yield ""
         yield from letter_lines(terminal, queue.key, filter_, letters, now)
+
     if not listed and not reasons:
         yield "None found."
         if filter_.text:
             yield HOW_STORED
     elif listed == count and not reasons:  # No heading has the total.
         yield f"These are the newest {number(count)}; --all lists every match."
+
     if reasons and reasons[0].pattern_id and not filter_:
         names, first = (queue.key, queue.group), reasons[0]
         yield ""
@@ -212,7 +222,7 @@ def _letters(
 
 
 def _retrying(server: Client, queue: QueueGroup) -> Iterator[str]:
-    """Having no dead letters does not mean that nothing fails."""
+    """Mention retrying jobs: a queue without dead letters may still be failing."""
     with suppress(ReplyError):
         each = server.run(describe_each(queue.group_keys, queue.group))
         if count := as_description(each).delayed:

@@ -39,6 +39,7 @@ def reason_lines(
         Column("Pattern"),
         Column("Reason", is_name=True),
     )
+
     rows = [
         (
             number(one.count),
@@ -49,6 +50,7 @@ def reason_lines(
         )
         for one in reasons[:_REASONS_SHOWN]
     ]
+
     yield from terminal.table(columns, rows)
     if len(reasons) > _REASONS_SHOWN:
         at_least = "at least " if len(reasons) == REASONS_MAX else ""
@@ -59,9 +61,11 @@ def letter_lines(
     terminal: Terminal, key: bytes, filter_: Filter, letters: Sequence[Letter], now: int
 ) -> Iterator[str]:
     """Yield a table, with the partitions and the matches of a text if there are any."""
+    # Partition, the first column, and Found in, the last, are cut off unless needed.
     first_column = 0 if any(one.stream != key for one in letters) else 1
     found = ["; ".join(map(str, matches(filter_, one))) for one in letters]
     end_column = None if any(found) else -1
+
     calls = [task_call(one.fields or ()) for one in letters]
     columns = (
         Column("Partition", is_name=True),
@@ -73,6 +77,7 @@ def letter_lines(
         Column("Task" if all(calls) else "Fields", is_name=True),
         Column("Found in", is_name=True),
     )
+
     rows = [
         (
             printable(one.stream),
