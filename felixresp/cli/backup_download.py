@@ -22,7 +22,7 @@ UPGRADE = (
     " upgrade all nodes, or use pg_dump --schema='felixresp*'"
 )
 _ENDED = re.compile(r"The backup was ended \((.*)\): ")
-# Every error about damaged data has this text. A retry would meet the same damage.
+# Marks a store's error about damaged data. A retry would meet the same damage.
 _DAMAGE = "restore a backup"
 _EACH_SHARD = "each shard has a BACKUP"  # A router's refusal.
 
@@ -49,7 +49,8 @@ class Source(NamedTuple):
 
 def start(server: Client, word: str = "START") -> None:
     if isinstance(reply := ask_patiently(server, word), ReplyError):
-        # The node has several shards, although BACKUP SHARDS listed none.
+        # This refusal means that the node has several shards, although BACKUP SHARDS
+        # listed none.
         if str(reply).startswith(_EACH_SHARD):
             raise FatalError(UPGRADE)
         raise reply

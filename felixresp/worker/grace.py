@@ -51,7 +51,8 @@ class GracePeriods:
     def _check(self) -> None:
         self._check_later()
         if self._is_stopping():
-            # The stop came after the previous check, so count from that check.
+            # Count from the previous check: the stop, or a request that began after the
+            # stop, has come since then.
             last_check = asyncio.get_running_loop().time() - _CHECK_S
             for limit, grace_s in self._grace_s.items():
                 if limit.when() is None:

@@ -24,7 +24,7 @@ BY_LABEL = {
         (LABELS["nogroup"], ("nogroup", "idle")),
         (RUN_TWICE, ("failing",)),
         (PARTLY_PAUSED, ("paused",)),
-        (UNCONSUMED, ("look",)),  # Only lists have it.
+        (UNCONSUMED, ("look",)),  # Only lists have this label.
     )
 }
 # Each value of --state, with XOVERVIEW's name for that state, which is accepted too.

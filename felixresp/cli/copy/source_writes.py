@@ -22,8 +22,8 @@ _ADVICE = "before you switch, pause or stop its writers and copy again"
 class _Counters(NamedTuple):
     run_id: str | None
     calls: Mapping[str, int]  # Calls of each command, including those from scripts.
-    changes: int | None  # Since the last snapshot.
-    last_snapshot: tuple[int, str | None]  # Its number and time.
+    changes: int | None  # How many since the source's last snapshot.
+    last_snapshot: tuple[int, str | None]  # That snapshot's number and time.
 
 
 class SourceWrites:

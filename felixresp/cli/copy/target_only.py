@@ -38,7 +38,9 @@ def report_target_only(
                     report.warn(_shortened(key), _UNCHECKED)
 
             if len(found) > SHOWN_MAX:
-                return  # No more would be shown, and paused clients are waiting.
+                # No more would be shown, and clients that are paused for the switch are
+                # waiting for this run to end.
+                return
     except ReplyError as error:
         report.warn(b"keys only in the target", f"cannot look for them: {error}")
 

@@ -74,9 +74,8 @@ def _streams(
         if facts.is_idle
         and facts.source_fingerprint() == notes[key].source
         and key in in_target
-        and facts.iids
         # If the target lacks idempotent IDs, the full copy must run to report that.
-        <= in_target[key].iids
+        and facts.iids <= in_target[key].iids
         and in_target[key].matches(notes[key].target)
         and in_target[key].has_key_rules_of(facts)
     }

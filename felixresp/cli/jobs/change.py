@@ -79,11 +79,12 @@ def _run(server: Client, args: Namespace) -> int:
     refuse_empty_ids(args.group if args.id is None else args.id)
 
     is_many = bool(args.all or read_filter(args))
-    # The group was left out, so argparse has taken the job's ID for it.
+    # If the group was left out, argparse has taken the job's ID for the group.
     if args.id is None and not is_many:
         args.group, args.id = None, args.group
     if is_many == (args.id is not None) or (args.limit is not None and not is_many):
-        existing_queue(server, args.key)  # Its error helps if only an ID was given.
+        # If only an ID was given, the error for a missing queue helps more.
+        existing_queue(server, args.key)
         raise FatalError(_ONE_WAY)
     if is_many and args.change == "kill":
         msg = "--kill takes one job's ID: filters never select running jobs"

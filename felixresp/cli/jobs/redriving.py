@@ -43,7 +43,8 @@ def warn_of_orphans(
 ) -> None:
     """Warn of orphans among these keys and entry IDs, which are redriven anyway.
 
-    An orphan is a workflow's child whose parent has caught its failure or is gone.
+    An orphan is a workflow's dead child whose parent has caught its failure, was
+    cancelled or discarded, or is an orphan itself.
     """
     orphans = Orphans(group)
     try:

@@ -114,4 +114,5 @@ def _print_result(found: Located, id_: bytes, *, as_json: bool) -> None:
         kind, text = Result(key, value=record).content()
         if found.state != "cancelled":
             lines += [reason_text(text)] if kind == "error" else value_lines(text)
-    print(*lines, sep="\n", flush=True)  # Before the error, also in a pipe.
+    # Flush, so that the result comes before the error, also in a pipe.
+    print(*lines, sep="\n", flush=True)

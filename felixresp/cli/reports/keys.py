@@ -145,7 +145,7 @@ def _table(rows: Sequence[KeyRow], now: int) -> Iterator[str]:
 
 
 def _can_be_named(key: bytes) -> bool:
-    """Tell whether --key can name this key. A shell would cut it at a zero byte, and
+    """Tell whether --key can pause this key. A shell would cut it at a zero byte, and
     the part before that could be another key."""
     return 0 < len(key) <= NAME_BYTES_MAX and b"\0" not in key
 

@@ -77,9 +77,10 @@ def _start_shard(
         start(shard, word)
         return shard
 
-    # An earlier release cannot start a shard by number: use the shard's own port.
     if not _is_unknown(reply):
         raise reply
+
+    # An earlier release cannot start a backup by shard number: use the shard's port.
     shard = stack.enter_context(closing(_connect(server, ports[id_])))
     if (found := shard_ports(shard)) != ports:
         msg = f"{shard.name} is not a shard of {server.name}, or the shards changed"

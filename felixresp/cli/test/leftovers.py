@@ -33,7 +33,8 @@ class Leftovers:
             reap_orphans(lambda pid: pid == command_pid or pid in self._spared)
 
     def end(self) -> None:
-        """Terminate the orphans, then kill those that stay. Reap the command first."""
+        """Terminate the orphans, then kill those that stay. Call this after the command
+        has been reaped."""
         kill_at, terminated = seconds() + _GRACE_S, set[int]()
         while pids := _children() - self._spared:
             for pid in pids:

@@ -31,7 +31,7 @@ _WATCHDOG = "import os; os.read(0, 1); os.killpg(0, 9)"
 
 
 class Runner:
-    """Runs the command. Once it exists, only SIGKILL interrupts a start or a
+    """Runs the command. Once a Runner exists, only SIGKILL interrupts a start or a
     cleanup."""
 
     def __init__(self) -> None:
@@ -116,7 +116,7 @@ def _next_signal() -> tuple[int, bool]:
 
 def _signal_group(process: subprocess.Popen[bytes], group: int, number: int) -> None:
     with suppress(ProcessLookupError, PermissionError):
-        # The command has left the group, as timeout(1) does.
+        # If the command has left the group, as timeout(1) does, signal it separately.
         if os.getpgid(process.pid) != group:
             process.send_signal(number)
         os.killpg(group, number)
