@@ -26,7 +26,9 @@ def setting_rows(
     return [*in_words.values(), *_chosen_settings(list(described.values()), in_words)]
 
 
-def _chosen_settings(parts: Sequence[Description], told: Collection[str]) -> list[_Row]:
+def _chosen_settings(
+    parts: Sequence[Description], listed: Collection[str]
+) -> list[_Row]:
     """Return the settings that were set in any partition, unless they are ``told``
     already and are the same in all."""
     by_name: dict[str, Counter[str]] = {}
@@ -39,7 +41,7 @@ def _chosen_settings(parts: Sequence[Description], told: Collection[str]) -> lis
         if list(values.values()) != [len(parts)]:
             shares = (f"{v} in {counted(n, 'partition')}" for v, n in values.items())
             rows.append((name, ", ".join(shares)))
-        elif name not in told:
+        elif name not in listed:
             rows.append((name, next(iter(values))))
     return rows
 

@@ -107,7 +107,7 @@ class Client:
 
     def receive(self, count: int) -> list[Any]:
         with self._translating_errors():
-            return [self._read() for _ in range(count)]
+            return [self._read_reply() for _ in range(count)]
 
     def at_port(self, port: int, host: str = "") -> Client:
         """Connect to a port of ``host``, or of this server's, as the same user."""
@@ -154,7 +154,7 @@ class Client:
         reply = None
         with suppress(OSError):
             while True:
-                reply = self._read()
+                reply = self._read_reply()
         if isinstance(reply, ReplyError):
             self.close()
             msg = f"{self.name} closed the connection: {reply}"
@@ -197,7 +197,7 @@ class Client:
         msg = f"{msg.rstrip('.')}: put the password into {self._variable or 'the URL'}"
         raise FatalError(msg)
 
-    def _read(self, depth: int = 0) -> Any:
+    def _read_reply(self, depth: int = 0) -> Any:
         """Read one RESP2 reply. Raises OSError for malformed input."""
         line = self._replies.readline(_LINE_MAX_BYTES)
         if line:
@@ -213,7 +213,11 @@ class Client:
             return _number(rest, -(2**63), 2**63 - 1)
         if kind == b"*" and depth < _DEPTH_MAX:
             count = _number(rest, -1, _ARRAY_MAX)
-            return None if count < 0 else [self._read(depth + 1) for _ in range(count)]
+            return (
+                None
+                if count < 0
+                else [self._read_reply(depth + 1) for _ in range(count)]
+            )
         if kind == b"-":
             return self._error(rest.decode("utf-8", "replace"))
         if kind == b"+":

@@ -24,7 +24,7 @@ from felixresp.job_format import (
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 _NO_ROOM = "the server is near maxmemory or out of disk space"
-_REPORTS = 100  # In one transaction.
+_REPORTS_MAX = 100  # In one transaction.
 _WAKES_MAX = 2000  # Further parents notice a cancelled child when they next look.
 _STREAM = attrgetter("parent.stream")
 
@@ -60,12 +60,12 @@ class Ending:
     def __init__(self) -> None:
         self.failures: Failures = {}  # Of "result", "steps" and "parent".
         self.parents: set[Parent] = set()  # Of cancelled jobs, for wake_parents().
-        self._unended: Sequence[Ended] = ()
+        self._in_progress: Sequence[Ended] = ()
 
     def cancelled(self, key: bytes, jobs: Iterable[Ended]) -> RoundTrips[list[Place]]:
         """Store the results, discard the steps and cancel the children. Return the
         children that were running."""
-        tasks, ttl_s = self._begin(jobs)
+        tasks, ttl_s = self._begin_tasks(jobs)
         deleted = [
             Deleted(job.job_id, job.entry_id, job.state, job.fields.get("parent", ""))
             for job in tasks
@@ -73,7 +73,7 @@ class Ending:
         found = yield from end_cancelled(as_text(key), deleted, ttl_s)
         for part, (count, error) in found.failures.items():
             self.fail(part, count, error)
-        self._unended = ()
+        self._in_progress = ()
         if len(self.parents) < _WAKES_MAX:
             self.parents |= found.parents
         return found.running_children
@@ -82,7 +82,7 @@ class Ending:
         """Store the failures and tell the parents, as a worker does."""
         if as_text(group) != GROUP:  # The workers of tasks still run these jobs.
             return
-        tasks, ttl_s = self._begin(jobs)
+        tasks, ttl_s = self._begin_tasks(jobs)
         results = []
         reports = []
         for job in tasks:
@@ -101,29 +101,29 @@ class Ending:
             if isinstance(reply, ReplyError):
                 self.fail("result", 1, str(reply))
         for _, of_one_stream in groupby(sorted(reports, key=_STREAM), _STREAM):
-            while batch := list(islice(of_one_stream, _REPORTS)):
+            while batch := list(islice(of_one_stream, _REPORTS_MAX)):
                 try:
                     yield from send_reports(batch)
                 except ReplyError as error:
                     self.fail("parent", len(batch), str(error))
-        self._unended = ()
+        self._in_progress = ()
 
     def lose(self, error: str) -> None:
         """Note that the server has stopped replying."""
-        for job in self._unended:
+        for job in self._in_progress:
             if job.has_room:
                 self.fail("result", 1, error)
             if job.state == "suspended":
                 self.fail("steps", 1, error)
-        self._unended = ()
+        self._in_progress = ()
 
     def fail(self, part: str, count: int, error: str) -> None:
         earlier, first_error = self.failures.get(part, (0, error))
         self.failures[part] = earlier + count, first_error
 
-    def _begin(self, jobs: Iterable[Ended]) -> tuple[Sequence[Ended], float]:
+    def _begin_tasks(self, jobs: Iterable[Ended]) -> tuple[Sequence[Ended], float]:
         """Return the jobs of tasks, and how long to keep their results."""
-        tasks = self._unended = [job for job in jobs if job.is_task]
+        tasks = self._in_progress = [job for job in jobs if job.is_task]
         if all(job.has_room for job in tasks):
             return tasks, RESULT_TTL_S
         self.fail("result", len(tasks), _NO_ROOM)

@@ -117,9 +117,9 @@ async def _pipelined(commands: Sequence[Command], client: Any) -> Any:
         return await pipeline.execute(raise_on_error=False)
 
 
-def _in_round_trip(reply: Any) -> Any:
+def _as_round_trip_reply(reply: Any) -> Any:
     if isinstance(reply, list):
-        return list(map(_in_round_trip, reply))
+        return list(map(_as_round_trip_reply, reply))
     if isinstance(reply, TryAgainError):
         return _TryAgain(str(reply))
     if isinstance(reply, NoPermissionError):
@@ -184,7 +184,7 @@ class Backend:
             filters = [self._reply_filter(one, is_change=is_change) for one in commands]
             replies = await self._send(partial(_pipelined, commands), timeout_s)
             pairs = zip(filters, replies, strict=True)
-            return [_in_round_trip(shown(reply)) for shown, reply in pairs]
+            return [_as_round_trip_reply(shown(reply)) for shown, reply in pairs]
 
         try:
             return await arun_trips(trips, send)

@@ -45,12 +45,12 @@ def tab_link(
     key: bytes,
     group: bytes | None,
     state: str,
-    **kept: Value | None,
+    **filters: Value | None,
 ) -> str:
     """Link to a queue's tab, with the filters ``q``, ``task`` and ``job_key``."""
     names = {"key": key, "group": group}
     if state == "keys":
-        return link(root, "keys", {**names, "job_key": kept.get("job_key")})
+        return link(root, "keys", {**names, "job_key": filters.get("job_key")})
     if state == "dead":
-        return link(root, "dead", {**names, "text": kept.pop("q", None), **kept})
-    return link(root, "jobs", {**names, "state": state, **kept})
+        return link(root, "dead", {**names, "text": filters.pop("q", None), **filters})
+    return link(root, "jobs", {**names, "state": state, **filters})

@@ -49,7 +49,7 @@ class Action:
         self.ending = Ending()
         self.is_stopped = False
         self.stop_signal = 0  # The signal that has stopped it, if any.
-        self._key = b""
+        self._current_key = b""
         self._unanswered = 0
 
     @property
@@ -71,20 +71,20 @@ class Action:
         if self.restart:
             batches = list(batches)
             for key, _, ids in batches:
-                if self._goes_on(key):
-                    yield self._step(key, self.restart.prepare(key, ids))
+                if self._may_continue(key):
+                    yield self._guarded(key, self.restart.prepare(key, ids))
         for key, state, ids in batches:
-            while ids and self._goes_on(key):
+            while ids and self._may_continue(key):
                 if state == "dead":
-                    yield self._step(key, self._change_dead(key, ids))
+                    yield self._guarded(key, self._change_dead(key, ids))
                 else:
-                    yield self._step(key, self._change(key, state, ids))
+                    yield self._guarded(key, self._change_pending(key, state, ids))
         unlisted = self.selection.unlisted
         searches = 1 if self.selection.filter.reads_entries else _SEARCHES_MAX
         for key in unlisted:
             size = max(_UNLISTED_BATCH_MIN, ceil(unlisted[key] / searches))
-            while unlisted[key] and self.left and self._goes_on(key):
-                yield self._step(key, self._change_unlisted(key, size))
+            while unlisted[key] and self.left and self._may_continue(key):
+                yield self._guarded(key, self._change_unlisted(key, size))
         if not (self.errors or self.is_stopped):  # Fewer matched than were counted.
             self.gone += self.left - self.busy
         if self.ending.parents:  # Last, or a selected parent could run and escape.
@@ -92,16 +92,16 @@ class Action:
 
     def lose(self, error: str) -> None:
         """Note that the current stream has failed, and which outcomes are unknown."""
-        self.errors[self._key] = error
+        self.errors[self._current_key] = error
         self.unknown += self._unanswered
         self._unanswered = 0
         self.ending.lose(error)
 
-    def _goes_on(self, key: bytes) -> bool:
+    def _may_continue(self, key: bytes) -> bool:
         return key not in self.errors and not self.is_stopped
 
-    def _step(self, key: bytes, trips: RoundTrips[None]) -> RoundTrips[None]:
-        self._key = key
+    def _guarded(self, key: bytes, trips: RoundTrips[None]) -> RoundTrips[None]:
+        self._current_key = key
         if self.errors:  # If the server is still away, no job's outcome is in doubt.
             yield [("PING",)]
         try:
@@ -123,20 +123,22 @@ class Action:
             (done,) = yield from ask(xdlq(self.change, key, selection.group, *wanted))
         else:
             done = yield from redrive(key, selection.group, wanted, self.restart)
-        self._count(len(wanted) - (self.busy - busy_before), done)
+        self._count_reply(len(wanted) - (self.busy - busy_before), done)
         ids.clear()
 
     def _change_unlisted(self, key: bytes, size: int) -> RoundTrips[None]:
         """Change the next dead letters that match the filter."""
         selection = self.selection
-        most = selection.unlisted[key]
-        limit = self._unanswered = min(size, most, self.left)
+        remaining = selection.unlisted[key]
+        limit = self._unanswered = min(size, remaining, self.left)
         which = "ALL", *selection.filter.options(), "LIMIT", limit
         (done,) = yield from ask(xdlq(self.change, key, selection.group, *which))
-        selection.unlisted[key] = most - done if done == limit else 0
-        self._count(done, done)
+        selection.unlisted[key] = remaining - done if done == limit else 0
+        self._count_reply(done, done)
 
-    def _change(self, key: bytes, state: str, ids: list[bytes]) -> RoundTrips[None]:
+    def _change_pending(
+        self, key: bytes, state: str, ids: list[bytes]
+    ) -> RoundTrips[None]:
         """Change the first of the IDs, and remove those from the list."""
         self._unanswered = len(ids)
         subcommand = CHANGES["run" if self.change == "retry" else self.change]
@@ -145,14 +147,14 @@ class Action:
         (reply,) = yield from ask(("XJOB", subcommand, key, group, *option, *ids))
         del ids[: len(reply)]
         rows = list(filter(None, reply))
-        self._count(len(reply), len(rows))
+        self._count_reply(len(reply), len(rows))
         ended = (Ended.from_row(row, state) for row in rows)
         if self.change == "cancel":
             yield from self.ending.cancelled(key, ended)
         elif self.change == "dead-letter":
             yield from self.ending.dead(key, group, ended)
 
-    def _count(self, answered: int, done: int) -> None:
+    def _count_reply(self, answered: int, done: int) -> None:
         self._unanswered = 0
         self.done += done
         self.gone += answered - done

@@ -59,17 +59,17 @@ class QueueScan:
         state, position, *stream = (cursor or f"{states[0]}-0").split("-")
         self._states = states[states.index(state) :]
         self._cursors: dict[int, int] = {}  # By the index of each unfinished stream.
-        self._next = 0  # The index of the stream that is furthest behind.
+        self._slowest = 0  # The index of the stream that is furthest behind.
         self._shift = 0  # The low bits of a cursor that the merge ignores.
-        self._ahead: list[_Ranked] = []  # Read, but ahead of that stream.
-        self._begin(int(position, 16), int(stream[0]) if stream else 0)
+        self._held_back: list[_Ranked] = []  # Read, but ahead of that stream.
+        self._begin_state(int(position, 16), int(stream[0]) if stream else 0)
 
     @property
     def cursor(self) -> str:
         """Return where another scan can continue; empty at the end."""
         if not self._states:
             return ""
-        return f"{self._states[0]}-{self._cursors[self._next]:x}-{self._next}"
+        return f"{self._states[0]}-{self._cursors[self._slowest]:x}-{self._slowest}"
 
     @property
     def is_done(self) -> bool:
@@ -78,44 +78,44 @@ class QueueScan:
     def step(self) -> RoundTrips[None]:
         shares = len(self._cursors) if self._is_merged else 1
         count = min(max((self._count - len(self.jobs)) // shares, 1), _COUNT_MAX)
-        key = self._keys[self._next]
-        cursor = f"{self._cursors[self._next]:x}"
+        key = self._keys[self._slowest]
+        cursor = f"{self._cursors[self._slowest]:x}"
         next_cursor, rows = yield from scan_page(
             key, self._group, self._states[0], cursor, self._filter, "COUNT", count
         )
-        self._merge(next_cursor, rows)
+        self._merge_page(next_cursor, rows)
 
-    def _merge(self, cursor: bytes, rows: Sequence[Any]) -> None:
-        index = self._next
+    def _merge_page(self, cursor: bytes, rows: Sequence[Any]) -> None:
+        index = self._slowest
         for row in rows:
             job = replace(read_map(Job, row), key=self._keys[index])
             position = job.until if self._shift else _as_number(job.id)
             if job.state == SUCCEEDED:
                 position = history_rank(named(row)["record"])
-            self._ahead.append(_Ranked(self._rank(index, position), job))
+            self._held_back.append(_Ranked(self._rank(index, position), job))
         self._cursors[index] = int(cursor, 16)
         if not self._cursors[index]:
             del self._cursors[index]
-        self._ahead.sort(key=lambda ranked: ranked.rank)
-        ready = len(self._ahead)
+        self._held_back.sort(key=lambda ranked: ranked.rank)
+        ready = len(self._held_back)
         if self._cursors:
-            last, self._next = min(
-                (self._reached(index), index) for index in self._cursors
+            last, self._slowest = min(
+                (self._cursor_rank(index), index) for index in self._cursors
             )
-            ready = sum(rank <= last for rank, _ in self._ahead)
-        self.jobs += [job for _, job in self._ahead[:ready]]
-        del self._ahead[:ready]
+            ready = sum(rank <= last for rank, _ in self._held_back)
+        self.jobs += [job for _, job in self._held_back[:ready]]
+        del self._held_back[:ready]
         if not self._cursors:
             self._states = self._states[1:]
-            self._begin(0, 0)
+            self._begin_state(0, 0)
 
-    def _begin(self, cursor: int, first: int) -> None:
+    def _begin_state(self, cursor: int, first: int) -> None:
         """Find each stream's cursor from that of the stream that is furthest behind."""
         if not 0 <= first < len(self._keys):
             raise ValueError(first)
         is_by_due = tuple(self._states[:1]) == ("scheduled",) and not self._filter
         shift = self._shift = _DUE_SHIFT if is_by_due else 0
-        self._next = first
+        self._slowest = first
         self._cursors = dict.fromkeys(range(first, len(self._keys)), 0)
         if self._is_merged:
             for index in range(len(self._keys)):
@@ -125,7 +125,7 @@ class QueueScan:
                 self._cursors[index] = position << shift
         self._cursors[first] = cursor
 
-    def _reached(self, index: int) -> tuple[int, int]:
+    def _cursor_rank(self, index: int) -> tuple[int, int]:
         return self._rank(index, self._cursors[index] >> self._shift)
 
     def _rank(self, index: int, position: int) -> tuple[int, int]:

@@ -97,14 +97,14 @@ def _merge_lists(parts: Sequence[KeyList], *, lists_idle_keys: bool) -> KeyList:
     ]
     rows.sort(key=lambda row: (-row.backlog, row.key))
     exact = all(part.exact for part in parts)
-    ruled = [part.with_rules for part in parts]
-    with_rules = max(ruled) if lists_idle_keys else sum(ruled)
+    rule_counts = [part.with_rules for part in parts]
+    with_rules = max(rule_counts) if lists_idle_keys else sum(rule_counts)
     if any(sum(row.backlog > 0 for row in found) > 1 for found in by_key.values()):
         # Keys span partitions, so a row that was not read may add to one that was.
         exact = exact and has_every_row
         total = max(part.keys for part in parts)
     else:
-        total = sum(part.keys for part in parts) - sum(ruled) + with_rules
+        total = sum(part.keys for part in parts) - sum(rule_counts) + with_rules
     return KeyList(
         max(total, len(rows)) if is_cut else len(rows), with_rules, exact, rows
     )

@@ -75,7 +75,9 @@ class Restart:
     def __init__(self) -> None:
         self.busy = 0  # Jobs that stay dead: a child's code is still running.
         self._busy: set[Place] = set()
-        self._ended: dict[Place, int] = {}  # A hash of the children that are no more.
+        self._cancelled_children: dict[
+            Place, int
+        ] = {}  # A hash of the children that are no more.
 
     def prepare(self, key: bytes, ids: Sequence[bytes]) -> RoundTrips[None]:
         """Cancel or discard the children of the dead letters among these entries."""
@@ -86,7 +88,7 @@ class Restart:
                 if (yield from cancel_children(list(places))):
                     self._busy.add(job.place)
                 else:
-                    self._ended[job.place] = hash(places)
+                    self._cancelled_children[job.place] = hash(places)
 
     def redrive(self, key: bytes, ids: Sequence[bytes]) -> RoundTrips[int]:
         """Restart the dead letters among these entries, and return their number."""
@@ -96,7 +98,9 @@ class Restart:
             self.busy += sum(job.place in self._busy for job in dead)
             # Not one that has run since, and has other children now.
             jobs = [
-                job for job in dead if self._ended.get(job.place) == hash(job.children)
+                job
+                for job in dead
+                if self._cancelled_children.get(job.place) == hash(job.children)
             ]
             if jobs:
                 done += yield from _restart(jobs)
@@ -151,11 +155,11 @@ def _restart(jobs: Sequence[_DeadJob]) -> RoundTrips[int]:
         if was_dead:
             done += 1
         else:
-            yield from _restore(job, contents)
+            yield from _restore_steps(job, contents)
     return done
 
 
-def _restore(job: _DeadJob, contents: Sequence[Any]) -> RoundTrips[None]:
+def _restore_steps(job: _DeadJob, contents: Sequence[Any]) -> RoundTrips[None]:
     """Put back the steps of a job that somebody else has redriven since the last round
     trip. WATCH would prevent that, but the documented users lack the permission."""
     writes: list[Command] = [("HDEL", job.steps_key, "restart")]

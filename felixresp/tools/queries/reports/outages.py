@@ -51,7 +51,7 @@ def find_outage(
     minutes = _minutes(failed, done)
     first = None
     start = 0
-    while period := _clearest(minutes, start):
+    while period := _clearest_period(minutes, start):
         failures, successes = _totals(minutes[period])
         _, later = _totals(minutes[period.stop :])
         is_over = (successes / (failures + successes)) ** later < _CHANCE
@@ -87,44 +87,46 @@ def _minutes(failed: Mapping[int, int], done: Mapping[int, int]) -> list[_Minute
     return [*minutes, _Minute(minutes[-1].number + 1, 0, before[-1] - counted)]
 
 
-def _clearest(minutes: Sequence[_Minute], start: int) -> slice | None:
+def _clearest_period(minutes: Sequence[_Minute], start: int) -> slice | None:
     """Find the period from ``start`` on that differs most from all other minutes."""
     all_failed, all_done = _totals(minutes)
     best = None
-    most = -1.0
+    best_evidence = -1.0
     for share in _SHARES:
-        period = _heaviest(minutes, start, share)
+        period = _heaviest_period(minutes, start, share)
         failed, done = _totals(minutes[period])
         rest_failed = all_failed - failed
         rest_done = all_done - done
-        fit_apart = _fit(failed, done) + _fit(rest_failed, rest_done)
-        evidence = fit_apart - _fit(all_failed, all_done)
+        fit_apart = _log_likelihood(failed, done) + _log_likelihood(
+            rest_failed, rest_done
+        )
+        evidence = fit_apart - _log_likelihood(all_failed, all_done)
         rest_total = rest_failed + rest_done
         has_risen = failed * rest_total >= _RISE_MIN * rest_failed * (failed + done)
         # Where most attempts fail, there need be no good times to compare with.
         is_clear = all_failed > all_done or (has_risen and evidence >= _EVIDENCE_MIN)
-        if failed and is_clear and evidence > most:
+        if failed and is_clear and evidence > best_evidence:
             best = period
-            most = evidence
+            best_evidence = evidence
     return best
 
 
-def _heaviest(minutes: Sequence[_Minute], start: int, share: float) -> slice:
+def _heaviest_period(minutes: Sequence[_Minute], start: int, share: float) -> slice:
     """Find the period with the most failures beyond this share.
 
     This is Kadane's algorithm.
     """
     best = slice(0, 0)
-    most = 0.0
+    best_excess = 0.0
     excess = 0.0
     for at, (_, failed, done) in enumerate(minutes[start:], start):
         if excess <= 0:
             start = at
             excess = 0.0
         excess += failed - share * (failed + done)
-        if excess > most:
+        if excess > best_excess:
             best = slice(start, at + 1)
-            most = excess
+            best_excess = excess
     return best
 
 
@@ -132,7 +134,7 @@ def _totals(minutes: Sequence[_Minute]) -> tuple[int, int]:
     return sum(one.failed for one in minutes), sum(one.done for one in minutes)
 
 
-def _fit(failed: int, done: int) -> float:
+def _log_likelihood(failed: int, done: int) -> float:
     """Return the log-likelihood of these outcomes, if all were as likely to fail."""
     return sum(
         count * log(count / (failed + done)) for count in (failed, done) if count

@@ -56,7 +56,7 @@ class TaskRow:
         self.dead: int = sum(part["dead"] for part in parts)
         # A server of 0.8.0 or earlier sends none of these fields.
         self.is_key_paused = bool(latest.get("key-paused"))  # Of its last failed job.
-        self._may_fail = all(part.get("failing-ms") == 0 for part in parts)
+        self._is_allowed_to_fail = all(part.get("failing-ms") == 0 for part in parts)
         keys = (part.get("suspects-in") for part in parts)
         self.suspects_in: bytes | None = next(filter(None, keys), None)  # A stream.
         # By Unix minute. Without failures, ``done`` may be by quarter of an hour.
@@ -75,7 +75,7 @@ class TaskRow:
     def reason(self) -> bytes:
         """Return the commonest pattern: of the outage, if there is one."""
         counts = [one for part in self._parts for one in part["reasons"]]
-        return _reason(counts, self.outage)
+        return _commonest_pattern(counts, self.outage)
 
     @cached_property
     def run(self) -> Percentiles:
@@ -105,7 +105,7 @@ class TaskRow:
     def needs_attention(self) -> bool:
         """Tell whether it is failing in a queue whose failing-ms is not 0, and last
         failed for a key that is not paused."""
-        return self.is_failing and not (self._may_fail or self.is_key_paused)
+        return self.is_failing and not (self._is_allowed_to_fail or self.is_key_paused)
 
     @property
     def is_cut(self) -> bool:
@@ -116,7 +116,7 @@ class TaskRow:
         return {name.replace(".", "_"): attrgetter(name)(self) for name in _JSON_KEYS}
 
     def _series(self, name: str) -> dict[int, int]:
-        first, *others = (_counts(part[name]) for part in self._parts)
+        first, *others = (_parse_counts(part[name]) for part in self._parts)
         for other in others:
             for key, value in other.items():
                 first[key] = first.get(key, 0) + value
@@ -150,20 +150,22 @@ class Tasks:
     @property
     def outages(self) -> Sequence[TaskRow]:
         """Return the tasks that have or had an outage, worst first."""
-        return sorted([row for row in self.rows if row.outage], key=_harm, reverse=True)
+        return sorted(
+            [row for row in self.rows if row.outage], key=_severity, reverse=True
+        )
 
 
 NO_TASKS = Tasks(0, 0, 0, ())
 
 
-def _harm(row: TaskRow) -> tuple[int, ...]:
+def _severity(row: TaskRow) -> tuple[int, ...]:
     in_outage = row.outage.failed if row.outage else 0
     return row.is_failing, in_outage, row.dead, row.failed, row.done
 
 
 # The highest comes first, and the name breaks ties.
 SORTS: Mapping[str, Callable[[TaskRow], Any]] = {
-    "failing": _harm,
+    "failing": _severity,
     "name": lambda _: 0,
     "done": lambda row: row.done,
     "failed": lambda row: row.failed,
@@ -225,7 +227,7 @@ def by_period(
     return sums
 
 
-def _counts(text: bytes) -> dict[int, int]:
+def _parse_counts(text: bytes) -> dict[int, int]:
     """Read ``KEY:COUNT,NEXT KEY:COUNT``. As JSON, that is several times faster."""
     counts: dict[int, int] = {}
     if text:
@@ -256,7 +258,9 @@ def _percentile(histogram: Mapping[int, int], percent: int) -> int | None:
     return None
 
 
-def _reason(counts: Sequence[tuple[int, bytes, int]], outage: Outage | None) -> bytes:
+def _commonest_pattern(
+    counts: Sequence[tuple[int, bytes, int]], outage: Outage | None
+) -> bytes:
     """Return the commonest pattern of the outage, or of all failures.
 
     Counts are by the hour. What an hour outside the outage has is subtracted, so that

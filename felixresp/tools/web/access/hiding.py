@@ -51,29 +51,29 @@ def reply_filter(command: Command) -> Callable[[Any], Any]:
     )
 
 
-def _fields(words: Sequence[bytes], shown: Sequence[bytes]) -> list[bytes]:
+def _filter_fields(words: Sequence[bytes], shown: Sequence[bytes]) -> list[bytes]:
     """Keep the shown fields. One more stands for all others, whose names may tell."""
-    kept: dict[bytes, bytes] = {}
+    visible: dict[bytes, bytes] = {}
     for name, value in zip(words[::2], words[1::2], strict=True):
         if name in shown or (name == b"parent" and Parent.read(as_text(value))):
-            kept.setdefault(name, value)
+            visible.setdefault(name, value)
         elif name == b"message":  # By this a change knows a job of Celery.
-            kept[name] = _HIDDEN.encode()
-    kept[b"args" if kept.get(b"task") else b"fields"] = _HIDDEN.encode()
-    return [word for pair in kept.items() for word in pair]
+            visible[name] = _HIDDEN.encode()
+    visible[b"args" if visible.get(b"task") else b"fields"] = _HIDDEN.encode()
+    return [word for pair in visible.items() for word in pair]
 
 
-def _result(record: bytes) -> bytes:
+def _filter_result(record: bytes) -> bytes:
     """Keep the status and the error of a task's or of Celery's result."""
-    kept = {"status": Result(value=record).status}
+    visible = {"status": Result(value=record).status}
     with suppress(*_NOT_JSON):
         stored = json.loads(record)
         if isinstance(error := stored.get("error") or stored.get("traceback"), str):
-            kept["error"] = error
-    return json.dumps(kept | {"return_value": _HIDDEN, "result": _HIDDEN}).encode()
+            visible["error"] = error
+    return json.dumps(visible | {"return_value": _HIDDEN, "result": _HIDDEN}).encode()
 
 
-def _element(value: bytes) -> bytes:
+def _filter_element(value: bytes) -> bytes:
     """Keep the task and the ID of a job of Celery or Sidekiq."""
     with suppress(*_NOT_JSON):
         job = json.loads(value)
@@ -83,23 +83,23 @@ def _element(value: bytes) -> bytes:
     return _HIDDEN.encode()
 
 
-def _rows(command: Command, reply: Any) -> Any:
+def _filter_rows(command: Command, reply: Any) -> Any:
     """Filter the jobs and results among nested maps, which are flat lists."""
     if not isinstance(reply, list):
         return reply
     pairs = list(zip(reply[::2], reply[1::2], strict=False))
     shown = _RECORD_FIELDS if (b"state", b"succeeded") in pairs else _JOB_FIELDS
-    row = [_rows(command, item) for item in reply]
+    row = [_filter_rows(command, item) for item in reply]
     for at, (name, value) in enumerate(pairs):
         if name == b"fields" and value and isinstance(value, list):
-            row[2 * at + 1] = _fields(value, shown)
+            row[2 * at + 1] = _filter_fields(value, shown)
         elif name in (b"value", b"size") and b"result-key" in reply:
-            row[2 * at + 1] = _result(value) if name == b"value" else 0
+            row[2 * at + 1] = _filter_result(value) if name == b"value" else 0
     return row
 
 
-def _entries(_: Command, reply: Any) -> Any:
-    return [[id_, _fields(words, _JOB_FIELDS)] for id_, words in reply]
+def _filter_entries(_: Command, reply: Any) -> Any:
+    return [[id_, _filter_fields(words, _JOB_FIELDS)] for id_, words in reply]
 
 
 def _step_values(command: Command, values: Any) -> Any:
@@ -116,24 +116,24 @@ def _step_scan(_: Command, reply: Any) -> Any:
     ]
 
 
-def _each(names: str, filter_: _Filter) -> dict[Command, _Filter]:
+def _for_commands(names: str, filter_: _Filter) -> dict[Command, _Filter]:
     return {tuple(name.split("|")): filter_ for name in names.split()}
 
 
 _FILTERS: Mapping[Command, _Filter] = {
-    **_each(
+    **_for_commands(
         "PING INFO HEXISTS HKEYS XOVERVIEW XTASKS XEXPLAIN XGROUP XINFO|GROUPS"
         " XDLQ|LIST XDLQ|REASONS XDLQ|REDRIVE XDLQ|DISCARD XCRON|RUN XWORKERS|LIST",
         lambda _, reply: reply,
     ),
-    **_each(
+    **_for_commands(
         "XJOB|GET XJOB|SCAN XDLQ|SCAN XSCHEDULE|LIST XCRON|LIST XCRON|OVERVIEW"
         " XWORKERS|GET XFIND",
-        _rows,
+        _filter_rows,
     ),
-    ("XRANGE",): _entries,
-    ("GET",): lambda _, record: _result(record),
-    ("LINDEX",): lambda _, value: _element(value),
+    ("XRANGE",): _filter_entries,
+    ("GET",): lambda _, record: _filter_result(record),
+    ("LINDEX",): lambda _, value: _filter_element(value),
     ("HGET",): lambda command, value: _step_values(command, [value])[0],
     ("HMGET",): _step_values,
     ("HSCAN",): _step_scan,

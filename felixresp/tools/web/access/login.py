@@ -102,7 +102,7 @@ class Login:
             return
         if self._rate_limiter.wait_s(source):
             raise SignedOut
-        server = self._sessions.connect(*_basic(header))
+        server = self._sessions.connect(*_parse_basic(header))
         try:
             refund = self._rate_limiter.begin(source)
             try:
@@ -169,7 +169,7 @@ async def read_form(request: web.Request) -> Mapping[str, Sequence[str]]:
         raise web.HTTPBadRequest from None
 
 
-def _basic(header: str) -> tuple[str, str]:
+def _parse_basic(header: str) -> tuple[str, str]:
     """Parse a Basic header into user and password. Raises SignedOut."""
     kind, _, text = header.partition(" ")
     try:

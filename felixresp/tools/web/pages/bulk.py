@@ -31,7 +31,7 @@ from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 WAIT_S = 2.0  # Then a request is answered with the progress.
 _UNCHANGED = "Nothing was changed."
-_GONE = Message(
+_NO_SUCH_PLAN = Message(
     404,
     "This selection is no longer kept",
     "Select the jobs again. The server's log has every change that was made.",
@@ -86,7 +86,7 @@ async def select(visit: Visit) -> Redirect | Message:
         return Redirect("jobs", back, Flash(_UNCHANGED, text, is_bad=True))
     selection = Selection(queue.keys, queue.group, [state], filter_)
     if is_ticked := visit.text("which") != "match":
-        selection = _ticked(visit, queue, state)
+        selection = _ticked_selection(visit, queue, state)
         if not selection.count:
             text = "Select some jobs, or all that match."
             return Redirect("jobs", back, Flash("Nothing was selected.", text))
@@ -105,7 +105,7 @@ async def select(visit: Visit) -> Redirect | Message:
     return Redirect("bulk", {"id": id_})
 
 
-def _ticked(visit: Visit, queue: QueueView, state: str) -> Selection:
+def _ticked_selection(visit: Visit, queue: QueueView, state: str) -> Selection:
     """A row's value is its ID, a space, and what its key has after the queue's name."""
     jobs = []
     for value in dict.fromkeys(visit.names("job")):
@@ -119,8 +119,8 @@ def _ticked(visit: Visit, queue: QueueView, state: str) -> Selection:
 async def show(visit: Visit) -> Page | Redirect | Message:
     plan = visit.session.actions.use(visit.text("id"))
     if not isinstance(plan, _Plan):
-        return _GONE
-    if not plan.is_running and (note := _ending(visit, plan)):
+        return _NO_SUCH_PLAN
+    if not plan.is_running and (note := _final_note(visit, plan)):
         return Redirect("jobs", plan.back, note)
     action, selection, queue = plan.action, plan.action.selection, plan.queue
     where = printable(queue.key)
@@ -158,7 +158,7 @@ async def show(visit: Visit) -> Page | Redirect | Message:
     return Page("jobs/progress.html", context, now, refresh_s=1, reload_s=1)
 
 
-def _ending(visit: Visit, plan: _Plan) -> Flash | None:
+def _final_note(visit: Visit, plan: _Plan) -> Flash | None:
     """None while the question is open."""
     action = plan.action
     if plan.is_confirmed:
@@ -174,10 +174,10 @@ async def answer(visit: Visit) -> Redirect | Message:
     """Confirm or stop. A second confirmation only shows the first one's outcome."""
     plan = visit.session.actions.use(visit.text("id"))
     if not isinstance(plan, _Plan):
-        return _GONE
+        return _NO_SUCH_PLAN
     if visit.text("stop"):
         await plan.stop()
-    elif not (plan.is_running or _ending(visit, plan)):
+    elif not (plan.is_running or _final_note(visit, plan)):
         plan.is_confirmed = True
         await plan.start(bulk_change.perform(visit.session.server, plan.action))
     return Redirect("bulk", {"id": visit.text("id")})

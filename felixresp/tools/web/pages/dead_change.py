@@ -49,7 +49,7 @@ async def question(visit: Visit) -> Page | Redirect | Message:
     group = await server.run(describe_group(form.keys, form.queue.group))
     if form.do not in group.allowed:
         return read_only(visit, "@manage")
-    if too_late := await _success(visit, form):
+    if too_late := await _too_late_note(visit, form):
         return form.redirect(too_late)
     action = await form.select(server)
     selection, count = action.selection, action.selection.count
@@ -66,7 +66,10 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         title=title if count else "Only orphans match",
         rows=[
             *_rows(form, action, group, now),
-            *[("Orphans", line) for line in await _orphans(visit, form, selection)],
+            *[
+                ("Orphans", line)
+                for line in await _orphan_notes(visit, form, selection)
+            ],
         ],
         route="do",
         hidden=[
@@ -85,7 +88,7 @@ async def question(visit: Visit) -> Page | Redirect | Message:
     ).page(now)
 
 
-async def _success(visit: Visit, form: ChangeForm) -> Flash | None:
+async def _too_late_note(visit: Visit, form: ChangeForm) -> Flash | None:
     """Say when the job succeeded, if the form names a single one."""
     if len(form.ids) != 1:
         return None
@@ -104,16 +107,18 @@ def _rows(
         ids = (printable(id_.replace(b"@", b" in ", 1)) for id_ in form.named_ids)
         rows.append(("Selection", ", ".join(ids)))
     rows += bulk.preview_rows(action, now)
-    left = group.dead_letters - action.selection.count
-    is_enough = left < int(group.settings.get("max-dead-letters", 0))
+    remaining = group.dead_letters - action.selection.count
+    is_enough = remaining < int(group.settings.get("max-dead-letters", 0))
     resumes = "dead-letters" in group.blocked_by and is_enough
     if resumes and list(form.keys) == [form.queue.key]:
-        text = f"Resumes at once, with {counted(left, 'dead letter')} left."
+        text = f"Resumes at once, with {counted(remaining, 'dead letter')} left."
         rows.append(("Delivery", text))
     return rows
 
 
-async def _orphans(visit: Visit, form: ChangeForm, selection: Selection) -> list[str]:
+async def _orphan_notes(
+    visit: Visit, form: ChangeForm, selection: Selection
+) -> list[str]:
     if form.do == "redrive" and form.ids:
         named = Orphans(selection.group)
         with suppress(ReplyError, Unreachable):  # The parent's shard may be down.
@@ -157,5 +162,9 @@ async def change(visit: Visit) -> Redirect | Message:
             return Redirect("ask", form.values(), Flash(_UNCHANGED, text))
         selection.count = min(visit.number("limit") or form.count, form.count)
     await bulk_change.perform(session.server, action, _TIMEOUT_S)
-    note = await _success(visit, form) if action.is_whole and not action.done else None
+    note = (
+        await _too_late_note(visit, form)
+        if action.is_whole and not action.done
+        else None
+    )
     return form.redirect(note or bulk_change.result(action, session.user))

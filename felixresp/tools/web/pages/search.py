@@ -25,7 +25,9 @@ _QUEUES = 10  # Listed with how far they were searched.
 async def search(visit: Visit) -> Page | Message:
     text, cursor = visit.text("q").strip(), visit.text("cursor")
     is_hidden = visit.session.server.hides_arguments
-    whole, rest = (IDS_AND_NAMES, NAMES) if is_hidden else (EVERYTHING, NAMES_AND_TEXT)
+    first_cursor, after_ids = (
+        (IDS_AND_NAMES, NAMES) if is_hidden else (EVERYTHING, NAMES_AND_TEXT)
+    )
     if not 0 < len(text.encode()) <= ID_BYTES:
         what = " or its name" if is_hidden else ", its name, or a part of its arguments"
         hint = (
@@ -33,7 +35,7 @@ async def search(visit: Visit) -> Page | Message:
         )
         return Message(400 if text else 200, "Find a job", hint)
     key = visit.name("key") if "key" in visit.values else None
-    found = WordSearch(text.encode(), ROWS, cursor or whole, key)
+    found = WordSearch(text.encode(), ROWS, cursor or first_cursor, key)
     server, began_s, spent_s = visit.session.server, seconds(), 0.0
     while not found.is_done and spent_s <= SEARCH_S:
         await server.run(found.step(is_late=spent_s > SEARCH_S * _LOOKUP_SHARE))
@@ -51,7 +53,7 @@ async def search(visit: Visit) -> Page | Message:
         "queues": queues,
         "listed": queues[:_QUEUES],
         "history": history,
-        "is_first": cursor in ("", rest),
-        "after_ids": rest,
+        "is_first": cursor in ("", after_ids),
+        "after_ids": after_ids,
     }
     return Page("search.html", context, found.now or await visit.now())

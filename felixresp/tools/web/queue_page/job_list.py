@@ -100,11 +100,11 @@ async def read_jobs(visit: Visit, queue: QueueView, state: str, rows: int) -> Li
     )
     until_s = seconds() + SEARCH_S
     # A merged search gets ahead only once it has read from every partition.
-    steps_due = len(queue.keys) if state == SUCCEEDED else 1
+    required_steps = len(queue.keys) if state == SUCCEEDED else 1
     while not (scan.is_done or is_counting):
         await run(scan.step())
-        steps_due -= 1
-        if seconds() >= until_s and steps_due <= 0:
+        required_steps -= 1
+        if seconds() >= until_s and required_steps <= 0:
             break
     tells_of_history = not state or (state == SUCCEEDED and (filter_ or not scan.jobs))
     context = {
@@ -118,7 +118,7 @@ async def read_jobs(visit: Visit, queue: QueueView, state: str, rows: int) -> Li
         "is_first": not visit.text("cursor"),
         "is_full": len(scan.jobs) >= rows,
         "applies": APPLIES,
-        "summary": _shown(summary, filter_) if summary else None,
+        "summary": _summary_context(summary, filter_) if summary else None,
         "is_counting": is_counting,
         "changes": [
             do
@@ -176,7 +176,7 @@ async def _count(
     return summary
 
 
-def _shown(summary: Summary, filter_: Filter) -> Mapping[str, object]:
+def _summary_context(summary: Summary, filter_: Filter) -> Mapping[str, object]:
     """The largest groups by task, and how many jobs match if that is known."""
     groups, totals = summary.groups, Counter[bytes]()
     for one in groups:

@@ -64,7 +64,7 @@ async def read_letters(visit: Visit, queue: QueueView) -> Listing:
     """List a page of dead letters. Raises ReplyError."""
     began_s, now = seconds(), await visit.now()
     filter_ = read_filter(visit, now)
-    found = await _find(visit, queue, filter_, now)
+    found = await _resume_or_start(visit, queue, filter_, now)
     reasons, search = found.reasons, found.search
     if not visit.text("stop"):
         await search.advance(visit, began_s)
@@ -91,7 +91,7 @@ async def read_letters(visit: Visit, queue: QueueView) -> Listing:
     return Listing("queue/letters.html", "dead", context, kept, is_busy=is_scanning)
 
 
-async def _find(
+async def _resume_or_start(
     visit: Visit, queue: QueueView, filter_: Filter, now: int
 ) -> _PageState:
     """Resume this page's search, or start one."""

@@ -57,12 +57,12 @@ async def read_task_figures(
     with suppress(ReplyError):
         reply = await visit.ask(*tasks_request(queue.key))
         # Thousands of tasks take a second to read, which must not hold up other pages.
-        figures = await to_thread(_added_up, reply, queue.group, since)
+        figures = await to_thread(_sum_up_tasks, reply, queue.group, since)
     visit.session.cache.keep(name, figures)
     return figures
 
 
-def _added_up(reply: Any, group: bytes, history_since: int) -> TaskFigures:
+def _sum_up_tasks(reply: Any, group: bytes, history_since: int) -> TaskFigures:
     tasks = read_tasks(reply)
     rows = [row for row in tasks.rows if row.group == group]
     failed = Counter[int]()

@@ -39,18 +39,18 @@ def job_answer(
     *,
     has_tickets: bool,
 ) -> Answer:
-    reason, told = b"", story
+    reason, trimmed = b"", story
     # The sentences leave out a reason that the error or the headline gives.
     if story.state == "dead":
-        reason, told = story.last_reason, replace(story, last_reason=b"")
+        reason, trimmed = story.last_reason, replace(story, last_reason=b"")
     elif story.state == "suspended" and _waits_for(steps):
-        told = replace(story, history=())
+        trimmed = replace(story, history=())
     elif story.state in ("delayed", "owed") and story.history:
-        last, told = story.history[-1], replace(story, history=())
+        last, trimmed = story.history[-1], replace(story, history=())
         reason = b"" if last.ended in ("silent", "suspend") else last.reason
     attempts_max = int(group.settings.get("max-attempts", 0))
     label, text = entry_state(
-        told, letter, attempts_max, now, group.blocked_by, has_tickets=has_tickets
+        trimmed, letter, attempts_max, now, group.blocked_by, has_tickets=has_tickets
     )
     headline = _headline(label, story, letter, group, steps, now)
     if letter and letter.redriven:
@@ -72,9 +72,9 @@ def _headline(
     steps: Steps,
     now: int,
 ) -> str:
-    left = f"in {age(story.until - now)}" if story.until >= now + 1000 else "now"
+    when = f"in {age(story.until - now)}" if story.until >= now + 1000 else "now"
     if label == "Suspended":
-        return _waits_for(steps) or f"Suspended, next check {left}"
+        return _waits_for(steps) or f"Suspended, next check {when}"
     if label == "Dead" and steps.join and steps.join.has_failed:
         return f"Dead, because a child of “{printable(steps.join.step)}” failed"
     if label == "Dead" and story.attempts:
@@ -83,11 +83,11 @@ def _headline(
     if label == "Waiting" and "paused" in group.blocked_by:
         return "Waiting, because the queue is paused"
     return {
-        "Scheduled": f"Due {left}",
+        "Scheduled": f"Due {when}",
         "Waiting": "Waiting to be delivered",
         "Running": f"Running on {printable(story.consumer)}",
         "Cancelling": "Cancelled, but still running",
-        "Retrying": f"Next attempt {left}",
+        "Retrying": f"Next attempt {when}",
     }.get(label, label)
 
 

@@ -147,7 +147,7 @@ def _own_timeline(
     numbers = attempt_numbers(since, story.attempts)
     rows = _delivery_rows(since, numbers, steps)
     if rows:
-        rows[-1] = _with_sequel(rows[-1], story, timeline.ended)
+        rows[-1] = _with_death_or_wait(rows[-1], story, timeline.ended)
     missing = story.attempts - sum(map(bool, numbers))
     is_full = sum(one.ended != "standing" for one in story.history) >= _DELIVERIES_KEPT
     if is_full:
@@ -165,7 +165,7 @@ def _own_timeline(
     return timeline
 
 
-def _with_sequel(last: Row, story: EntryStory, ended: int) -> Row:
+def _with_death_or_wait(last: Row, story: EntryStory, ended: int) -> Row:
     """Add what followed the last delivery: the job's death, or a wait."""
     (bar,) = last.bars
     if last.state == "running":
