@@ -16,6 +16,7 @@ from felixresp.client.waking import Report, send_reports
 from felixresp.job_format import (
     GROUP,
     RESULT_TTL_S,
+    Result,
     failed_result,
     job_id_of,
     result_key,
@@ -92,6 +93,11 @@ class Ending:
                 results.append(result)
             if (text := job.fields.get("parent")) and (parent := Parent.read(text)):
                 reports.append(Report(parent, error_record(reason)))
+        yield from self._store_failures(results)
+        yield from self._tell_parents(reports)
+        self._in_progress = ()
+
+    def _store_failures(self, results: Sequence[Result]) -> RoundTrips[None]:
         stored = yield [command for one in results for command in store(one)]
         unstored = [
             one for one, reply in zip(results, stored, strict=True) if reply is None
@@ -100,13 +106,14 @@ class Ending:
         for reply in (*stored, *replaced):
             if isinstance(reply, ReplyError):
                 self.fail("result", 1, str(reply))
+
+    def _tell_parents(self, reports: Sequence[Report]) -> RoundTrips[None]:
         for _, of_one_stream in groupby(sorted(reports, key=_STREAM), _STREAM):
             while batch := list(islice(of_one_stream, _REPORTS_MAX)):
                 try:
                     yield from send_reports(batch)
                 except ReplyError as error:
                     self.fail("parent", len(batch), str(error))
-        self._in_progress = ()
 
     def lose(self, error: str) -> None:
         """Note that the server has stopped replying."""

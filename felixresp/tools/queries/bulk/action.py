@@ -79,12 +79,7 @@ class Action:
                     yield self._guarded(key, self._change_dead(key, ids))
                 else:
                     yield self._guarded(key, self._change_pending(key, state, ids))
-        unlisted = self.selection.unlisted
-        searches = 1 if self.selection.filter.reads_entries else _SEARCHES_MAX
-        for key in unlisted:
-            size = max(_UNLISTED_BATCH_MIN, ceil(unlisted[key] / searches))
-            while unlisted[key] and self.left and self._may_continue(key):
-                yield self._guarded(key, self._change_unlisted(key, size))
+        yield from self._unlisted_steps()
         if not (self.errors or self.is_stopped):  # Fewer matched than were counted.
             self.gone += self.left - self.busy
         if self.ending.parents:  # Last, or a selected parent could run and escape.
@@ -96,6 +91,15 @@ class Action:
         self.unknown += self._unanswered
         self._unanswered = 0
         self.ending.lose(error)
+
+    def _unlisted_steps(self) -> Iterator[RoundTrips[None]]:
+        """Yield the steps for dead letters that the server selects by the filter."""
+        unlisted = self.selection.unlisted
+        searches = 1 if self.selection.filter.reads_entries else _SEARCHES_MAX
+        for key in unlisted:
+            size = max(_UNLISTED_BATCH_MIN, ceil(unlisted[key] / searches))
+            while unlisted[key] and self.left and self._may_continue(key):
+                yield self._guarded(key, self._change_unlisted(key, size))
 
     def _may_continue(self, key: bytes) -> bool:
         return key not in self.errors and not self.is_stopped

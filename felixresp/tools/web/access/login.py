@@ -91,10 +91,8 @@ class Login:
     @asynccontextmanager
     async def basic_auth(self, request: web.Request) -> AsyncIterator[Backend]:
         """Authenticate one request with HTTP Basic. Raises SignedOut or Unreachable."""
-        header, source = (
-            request.headers.get("Authorization"),
-            self._client_address(request),
-        )
+        header = request.headers.get("Authorization")
+        source = self._client_address(request)
         if header is None:
             self._sessions.admit(self._sessions.visitor)
             self._sessions.visitor.server.expire_connections()

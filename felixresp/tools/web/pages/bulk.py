@@ -97,9 +97,9 @@ async def select(visit: Visit) -> Redirect | Message:
         return Redirect("jobs", back, Flash(_UNCHANGED, text, is_bad=True))
     for id_ in running:
         plans.use(id_)  # So another makes room.
-    plans.keep(
-        id_ := token_urlsafe(12), plan := _Plan(queue, Action(do, selection), back)
-    )
+    id_ = token_urlsafe(12)
+    plan = _Plan(queue, Action(do, selection), back)
+    plans.keep(id_, plan)
     plan.is_ticked = is_ticked
     await plan.start(plan.count(visit.session.server))
     return Redirect("bulk", {"id": id_})

@@ -10,7 +10,7 @@ from felixresp.client.errors import ReplyError
 from felixresp.text.escaping import printable
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
-from felixresp.tools.queries.jobs import new_fields, stream_for
+from felixresp.tools.queries.jobs import Fields, new_fields, stream_for
 from felixresp.tools.web.access.hiding import Hidden
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.question import Link, Question
@@ -58,6 +58,11 @@ async def enqueue(visit: Visit) -> Page | Redirect | Message:
         key = stream_for(queue.key, queue.keys, fields)
     except ValueError as error:
         return _form(queue, typed, str(error))
+    return _confirmation(queue, key, fields)
+
+
+def _confirmation(queue: QueueView, key: bytes, fields: Fields) -> Page:
+    """Ask whether to add a job with these fields to the stream ``key``."""
     words = (("word", word) for word in chain.from_iterable(fields))
     return Question(
         key=queue.key,

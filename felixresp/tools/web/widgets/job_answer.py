@@ -39,15 +39,7 @@ def job_answer(
     *,
     has_tickets: bool,
 ) -> Answer:
-    reason, trimmed = b"", story
-    # The sentences leave out a reason that the error or the headline gives.
-    if story.state == "dead":
-        reason, trimmed = story.last_reason, replace(story, last_reason=b"")
-    elif story.state == "suspended" and _waits_for(steps):
-        trimmed = replace(story, history=())
-    elif story.state in ("delayed", "owed") and story.history:
-        last, trimmed = story.history[-1], replace(story, history=())
-        reason = b"" if last.ended in ("silent", "suspend") else last.reason
+    reason, trimmed = _split_off_reason(story, steps)
     attempts_max = int(group.settings.get("max-attempts", 0))
     label, text = entry_state(
         trimmed, letter, attempts_max, now, group.blocked_by, has_tickets=has_tickets
@@ -62,6 +54,22 @@ def job_answer(
     if child := next(failing, None):
         text += f" Child {number(child.position + 1)} is {child.job.state}."
     return Answer(label, headline, text, _error(reason), child)
+
+
+def _split_off_reason(story: EntryStory, steps: Steps) -> tuple[bytes, EntryStory]:
+    """Return the reason to show as the error, and the story to build sentences from.
+
+    That story lacks a reason which the error or the headline already gives.
+    """
+    reason, trimmed = b"", story
+    if story.state == "dead":
+        reason, trimmed = story.last_reason, replace(story, last_reason=b"")
+    elif story.state == "suspended" and _waits_for(steps):
+        trimmed = replace(story, history=())
+    elif story.state in ("delayed", "owed") and story.history:
+        last, trimmed = story.history[-1], replace(story, history=())
+        reason = b"" if last.ended in ("silent", "suspend") else last.reason
+    return reason, trimmed
 
 
 def _headline(
