@@ -8,8 +8,11 @@ from felixresp.tools.queries.details import Attempt, EntryStory
 
 
 def deliveries(story: EntryStory) -> tuple[list[Attempt], list[Attempt]]:
-    """Return the kept deliveries before the last redrive, and those since. The history
-    also has requests to cancel, and the end of a job that no worker held."""
+    """Return the history's deliveries before the last redrive, and those since.
+
+    The history also has requests to cancel, and the end of a job that no worker held.
+    Those are left out.
+    """
     held = [
         one
         for one in story.history
@@ -32,10 +35,11 @@ def attempt_numbers(held: Sequence[Attempt], attempts: int) -> list[int]:
 
 
 def numbered(story: EntryStory) -> list[tuple[int, Attempt]]:
-    """Return ``story.attempted`` with the numbers. A run that was given back has 0, and
-    so has one before the last redrive."""
+    """Return ``story.attempted``, each with its attempt number. The number is 0 for a
+    run that the worker returned without a failure, and for one before the last
+    redrive."""
     _, since = deliveries(story)
-    # By identity: two quick attempts can be equal.
+    # Key by identity, because two quick attempts can compare equal.
     numbers = dict(
         zip(map(id, since), attempt_numbers(since, story.attempts), strict=True)
     )

@@ -13,7 +13,8 @@ _NAME_COLUMNS = 30
 
 
 def describe(one: Database) -> str:
-    """Describe it as ``Database 2 has 1 queue (celery), with 350 waiting jobs``."""
+    """Describe a database, as ``Database 2 has 1 queue (celery), with 9 waiting
+    jobs``."""
     names = [truncate(printable(name), _NAME_COLUMNS) for name in one.names]
     if one.queues > len(names):
         names.append("…")
@@ -24,8 +25,8 @@ def describe(one: Database) -> str:
 def database_lines(
     found: Sequence[Database], command: str, *names: bytes, text: bool = False
 ) -> list[str]:
-    """Return a line for each database, with the command that looks there. ``text``
-    adds the flag of that name."""
+    """Return a line for each database, with the command that looks there. ``text`` adds
+    ``--text`` to that command."""
     return [
         f"{describe(one)}: {hint(command, *names, database=one.database, text=text)}"
         for one in found

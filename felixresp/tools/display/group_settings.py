@@ -29,8 +29,8 @@ def setting_rows(
 def _chosen_settings(
     parts: Sequence[Description], listed: Collection[str]
 ) -> list[_Row]:
-    """Return the settings that were set in any partition, unless they are ``told``
-    already and are the same in all."""
+    """Return the settings that were set in any partition. Leave out one that is already
+    ``listed`` and has the same value in all partitions."""
     by_name: dict[str, Counter[str]] = {}
     for part in parts:
         for name in part.chosen_settings:

@@ -40,7 +40,7 @@ def hint(command: str, *names: Arg, database: int | None = None, **flags: Arg) -
         flags["url"] = url.without_password()
     options = [word for flag in flags.items() for word in _flag_words(*flag)]
     arguments = list(map(_as_bytes, names))
-    # Such a name would be read as a flag, or as the server's URL.
+    # Put the names after "--" if one would be read as a flag, or as the server's URL.
     if any(name.startswith(b"-") or b"://" in name for name in arguments):
         return _line("felixresp", *command.split(), *options, "--", *arguments)
     return _line("felixresp", *command.split(), *arguments, *options)

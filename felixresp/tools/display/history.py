@@ -16,12 +16,14 @@ def history_note(history: History | None) -> str:
     """Say why a succeeded job may not be found."""
     if history is None:
         return ""
+
     if not history.has_records:
         name = printable(queue_of(history.queue.key))
         return (
             "No succeeded jobs are recorded yet. To keep a history:"
             f' app.configure_queue("{name}", history=100_000)'
         )
+
     times = [timestamp(ms, history.queue.now) for ms in sorted(history.oldest_ms)]
     reach = f"goes back to {times[0]} UTC" if times else "has only the latest jobs"
     if len(set(times)) > 1:

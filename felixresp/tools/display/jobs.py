@@ -11,7 +11,7 @@ from felixresp.tools.display.scheduling import preview
 from felixresp.tools.display.task_calls import task_call
 from felixresp.tools.queries.jobs import Fields, Job
 
-# What can fail after a change.
+# The sentence for each step that can fail after a job was cancelled or dead-lettered.
 NOT_ENDED = {
     "result": "Its result could not be stored, so a caller that waits for it times out",
     "steps": "Its steps could not be discarded, so its children may still run",
@@ -85,6 +85,7 @@ def progress(job: Job, now: int) -> str:
         if job.state == "succeeded" and job.field(b"redriven"):
             attempt += " after a redrive"
         return f"{ended} {timestamp(job.since, now)}{worker}, {attempt}"
+
     time = entry_time(job.id, now)
     return f"enqueued {time}" if time != printable(job.id) else "time unknown"
 
@@ -113,6 +114,7 @@ def effect(change: str, job: Job) -> str:
             "The job and the children that it waits for are cancelled, and their"
             f" workers end their code, as at a timeout. {KILL_DELAY}"
         )
+
     if change in ("dead-letter", "give-up"):
         text = (
             "The job moves to the dead-letter queue at once, even if attempts are left,"
@@ -122,6 +124,7 @@ def effect(change: str, job: Job) -> str:
         if job.state == "running":
             text += " Its code is not stopped, and its worker's ack or nack is ignored."
         return text
+
     if change == "cancel" and job.state == "running":
         return (
             "The job is deleted from the stream, for all groups, and is not retried."
@@ -133,6 +136,7 @@ def effect(change: str, job: Job) -> str:
         text = "The job is deleted from the stream, for all groups, and does not run."
         children = " Its children are cancelled too, and dead ones discarded."
         return text + children if job.state == "suspended" else text
+
     return _run_effect(job)
 
 

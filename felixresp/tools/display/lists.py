@@ -12,7 +12,8 @@ _PARSED_MAX = 1024 * 1024
 
 
 def element_line(value: bytes) -> str:
-    """One escaped line: the call of a job of Celery or Sidekiq, or else the start."""
+    """Return one escaped line: the call of a Celery or Sidekiq job, or else the start
+    of the value."""
     if len(value) <= _PARSED_MAX:
         with suppress(ValueError, LookupError, TypeError, RecursionError):
             value = _call(json.loads(value)).encode()

@@ -10,18 +10,21 @@ from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.details import Letter
 from felixresp.tools.queries.jobs import Fields, Job
 
-# For a search that finds nothing: lists show a call, which is not what is stored.
+# Shown when a search finds nothing: lists show a job as a call, but it is stored as
+# JSON.
 HOW_STORED = (
     'Arguments are searched as the JSON that is stored: order=17 is "order":17.'
     " Case and spaces matter, so try the value alone."
 )
 _BEFORE, _AFTER = 12, 30  # Bytes around the text.
 _NAME_COLUMNS = 30
-_CONTINUATION_BYTES = bytes(range(0x80, 0xC0))  # Of UTF-8.
+# Those that cannot begin a UTF-8 character.
+_CONTINUATION_BYTES = bytes(range(0x80, 0xC0))
 
 
 class Match(NamedTuple):
-    """The name of a field or "reason", and the text in its line there. All escaped."""
+    """Where a text was found (a field's name, or "reason"), and the text with what
+    stands around it in its line. All parts are escaped."""
 
     place: str
     before: str
@@ -36,6 +39,7 @@ def match_of(text: bytes, fields: Fields, reason: bytes) -> Match:
     """Return the first match in a job that is known to have the text."""
     names = ((b"a field's name", name) for name, _ in fields)
     escaped = escaped_spelling(text) or text
+
     for place, value in (*fields, (b"reason", reason), *names):
         spelling = text if text in value else escaped
         if (at := value.find(spelling)) >= 0:
@@ -45,7 +49,8 @@ def match_of(text: bytes, fields: Fields, reason: bytes) -> Match:
                 printable(text),
                 _after(value, at + len(spelling)),
             )
-    # A list has only the start of each job.
+
+    # A listing has only the start of each value, so the match must lie beyond that.
     return Match("a long field", "…", printable(text), "…")
 
 

@@ -34,6 +34,7 @@ def left_out(orphans: Orphans, advice: str = "") -> list[str]:
             f"This user cannot check for children {_WHY} None of the unchecked jobs is"
             f" left out ({printable(orphans.denial.encode())})."
         )
+
     return lines
 
 

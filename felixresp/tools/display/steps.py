@@ -40,7 +40,8 @@ def join_summary(join: Join) -> str:
 
 
 def unreadable(steps: Steps, story: EntryStory) -> str:
-    """Empty for a job that never waited: most have no steps to miss."""
+    """Say why the job's steps cannot be read, if they cannot. Say nothing about a job
+    that never waited: most such jobs have no steps."""
     if steps.error and (steps.latest or len(story.attempted) < len(story.history)):
         return f"The job's steps cannot be read: {printable(steps.error.encode())}"
     return ""

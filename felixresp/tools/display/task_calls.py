@@ -46,9 +46,11 @@ def _arguments(data: bytes, opening: str, closing: str) -> str:
     tokens = _TOKEN.findall(data.decode("utf-8", "backslashreplace"))
     if tokens[:1] != [opening]:
         return printable(data)
+
     is_whole = tokens[-1] == closing and _depth(tokens) == 0
     parts: list[str] = []
     depth = 0
+
     for token in tokens[1 : -1 if is_whole else None]:
         depth += _depth([token])
         if token == ":" and not depth and parts:

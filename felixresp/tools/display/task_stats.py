@@ -49,7 +49,7 @@ def tasks_period(found: Tasks) -> str:
 
 
 def outage_period(row: TaskRow, now: int) -> str:
-    """As ``Failing since 02:14``; empty without an outage."""
+    """Say when the outage was, as ``Failing since 02:14``; empty without one."""
     outage = row.outage
     if outage is None:
         return ""

@@ -44,9 +44,12 @@ class JobChange:
         self.id = b""  # Set once the job is changed. A scheduled job gets a new one.
         self.ending = Ending()
         self.restart: Restart | None = None  # To retry a dead letter from the start.
-        self.running_children: list[Place] = []  # That were cancelled with it.
-        self.killing: list[Place] = []  # Their workers were asked to end their code.
-        self.kill_refusals: list[str] = []  # An error, or empty if a worker cannot.
+        # Children that were running when they were cancelled with the job.
+        self.running_children: list[Place] = []
+        # Jobs whose workers were asked to end their code.
+        self.killing: list[Place] = []
+        # For each refused kill: the server's error, or "" if the worker cannot kill.
+        self.kill_refusals: list[str] = []
         self._user = user or "default"
 
     def run(self) -> RoundTrips[None]:
@@ -74,7 +77,8 @@ class JobChange:
 
     def _cancel(self) -> RoundTrips[None]:
         job = self.job
-        # CANCEL spares a job that has begun since it was confirmed.
+        # Unlike REVOKE, CANCEL spares a running job: here, one that has begun since the
+        # user confirmed.
         subcommand = "REVOKE" if job.state == "running" else "CANCEL"
         (was_deleted,) = yield from ask(self._xjob(subcommand))
         if was_deleted:
@@ -90,6 +94,7 @@ class JobChange:
             self.id = job.id
         else:
             yield from self._cancel()
+
         places = list(self.running_children)
         kills: list[Command] = [
             ("XJOB", "KILL", key, GROUP, id_) for key, id_ in places
@@ -97,6 +102,7 @@ class JobChange:
         if self.id and job.state in ("running", "cancelling"):
             places.append((as_text(job.key), as_text(job.id)))
             kills.append(self._xjob("KILL"))
+
         for place, reply in zip(places, (yield kills), strict=True):
             if reply == 1:
                 self.killing.append(place)
@@ -125,13 +131,16 @@ class JobChange:
         reason = f"given up by {self._user}"
         if job.state == "cancelling":  # A nack would free its key while its code runs.
             return
-        if job.state == "retrying" and job.reason:  # As XJOB DEADLETTER does.
+        # Keep the reason of the last failure, as XJOB DEADLETTER does.
+        if job.state == "retrying" and job.reason:
             reason = as_text(job.reason)
+
         nack = "XNACK", job.key, self.group, "FATAL", "IDS", 1, job.id, "REASON", reason
         count, row = yield [nack, self._xjob("GET")]
         raise_first_error([count])
         if not count:
             return
+
         self.id = job.id
         # A group that has no dead-letter queue delivers the job again.
         if fields_of(row).get("state", "dead") == "dead":

@@ -45,7 +45,7 @@ _NOT_RESP = "it speaks another protocol"
 _AUTH_ERRORS = "NOAUTH", "WRONGPASS"
 
 
-@cache  # Once, however many connections a tool opens.
+@cache  # Warn only once, however many connections a tool opens.
 def _warn_of_newline(source: str) -> None:
     print(f"felixresp: {newline_warning(source)}", file=sys.stderr)
 
@@ -66,6 +66,7 @@ class Client:
             self.url = ServerUrl.parse(url)
         except BadUrl as error:
             raise FatalError(str(error)) from None
+
         self.name = self.url.name
         self._variable = variable
         self._password = self.url.password or os.environ.get(variable) or None
@@ -73,6 +74,7 @@ class Client:
             _warn_of_newline("the URL")
         elif ends_in_newline(self._password or ""):
             _warn_of_newline(variable)
+
         self._connection: socket.socket | None = None
         self._has_answered = False
         self.ask_all([])
@@ -170,6 +172,7 @@ class Client:
         if self.url.scheme != "unix":
             self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._connection.settimeout(_REPLY_TIMEOUT_S)
+
         # PING reveals whether a password is needed. A NOPERM reply to it is harmless.
         requests: list[Request] = [self._ping]
         if self.url.database:
@@ -180,16 +183,19 @@ class Client:
         *replies, pong = self.ask_all(requests)
         if str(pong).startswith(("NOAUTH", "DENIED")):
             replies.append(pong)
+
         error = next(
             (reply for reply in replies if isinstance(reply, ReplyError)), None
         )
         if error is None:
             return
+
         self.close()
         # A server that does not know AUTH echoes the password: cut that off.
         msg = f"{self.name}: {str(error).partition(', with args')[0]}"
         if not str(error).startswith(_AUTH_ERRORS):
             raise FatalError(msg)
+
         if self._password is None and self._variable and sys.stdin.isatty():
             with suppress(EOFError):
                 self._password = getpass(f"password for {self.name}: ")
@@ -206,6 +212,7 @@ class Client:
         rest = line[1:-2]
         if not line.endswith(b"\r\n"):
             raise OSError(_NOT_RESP if line else _CLOSED)
+
         if kind == b"$":
             size = _number(rest, -1, _BULK_MAX_BYTES)
             return None if size < 0 else self._read_bulk(size)
@@ -227,7 +234,7 @@ class Client:
     def _error(self, text: str) -> ReplyError:
         error = ReplyError(text.removeprefix("ERR "))
         if is_shard_down(error):
-            self.close()  # As the router has.
+            self.close()  # The router has closed its end too.
             raise ShardDown(text.removeprefix("LOADING "))
         return error
 

@@ -25,8 +25,9 @@ from felixresp.job_format import (
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 _NO_ROOM = "the server is near maxmemory or out of disk space"
-_REPORTS_MAX = 100  # In one transaction.
-_WAKES_MAX = 2000  # Further parents notice a cancelled child when they next look.
+_REPORTS_MAX = 100  # Reports to parents in one transaction.
+# About this many parents are woken. Others see the cancel when they next check.
+_WAKES_MAX = 2000
 _STREAM = attrgetter("parent.stream")
 
 
@@ -37,7 +38,7 @@ class Ended(NamedTuple):
     state: str
     reason: str
     fields: Mapping[str, str]
-    has_room: bool = True  # For its result.
+    has_room: bool = True  # Whether the server has room for the job's result.
 
     @classmethod
     def from_row(cls, row: Sequence[Any], state: str) -> Ended:
@@ -56,11 +57,16 @@ class Ended(NamedTuple):
 
 
 class Ending:
-    """Ends the wait for jobs, and keeps an account of what could not be done."""
+    """Tells the callers and parents that wait for ended jobs, and records what could
+    not be done."""
 
     def __init__(self) -> None:
-        self.failures: Failures = {}  # Of "result", "steps" and "parent".
-        self.parents: set[Parent] = set()  # Of cancelled jobs, for wake_parents().
+        # A count and the first error for each part that failed: "result", "steps" or
+        # "parent".
+        self.failures: Failures = {}
+        # The parents of cancelled jobs, for wake_parents().
+        self.parents: set[Parent] = set()
+        # The jobs being handled now, which lose() counts as failures.
         self._in_progress: Sequence[Ended] = ()
 
     def cancelled(self, key: bytes, jobs: Iterable[Ended]) -> RoundTrips[list[Place]]:
@@ -71,18 +77,22 @@ class Ending:
             Deleted(job.job_id, job.entry_id, job.state, job.fields.get("parent", ""))
             for job in tasks
         ]
+
         found = yield from end_cancelled(as_text(key), deleted, ttl_s)
         for part, (count, error) in found.failures.items():
             self.fail(part, count, error)
         self._in_progress = ()
+
         if len(self.parents) < _WAKES_MAX:
             self.parents |= found.parents
         return found.running_children
 
     def dead(self, key: bytes, group: bytes, jobs: Iterable[Ended]) -> RoundTrips[None]:
         """Store the failures and tell the parents, as a worker does."""
-        if as_text(group) != GROUP:  # The workers of tasks still run these jobs.
+        # A job that died in another group is still run by the task workers' group.
+        if as_text(group) != GROUP:
             return
+
         tasks, ttl_s = self._begin_tasks(jobs)
         results = []
         reports = []
@@ -93,12 +103,15 @@ class Ending:
                 results.append(result)
             if (text := job.fields.get("parent")) and (parent := Parent.read(text)):
                 reports.append(Report(parent, error_record(reason)))
+
         yield from self._store_failures(results)
         yield from self._tell_parents(reports)
         self._in_progress = ()
 
     def _store_failures(self, results: Sequence[Result]) -> RoundTrips[None]:
         stored = yield [command for one in results for command in store(one)]
+        # The writes have NX, so None means that the job has a result already. Replace
+        # that result if it is an earlier failure.
         unstored = [
             one for one, reply in zip(results, stored, strict=True) if reply is None
         ]

@@ -43,20 +43,23 @@ def find_job(
     """
     if not id_:
         return None
+
     if ENTRY_ID.fullmatch(id_):
         jobs = yield from jobs_at(keys, group, id_)
         if not jobs:
             jobs = yield from _letters_without_entry(keys, group, id_)
-        # The queue's own stream has no other name, so it wins over the partitions.
+        # If several streams have the ID, the queue's own stream wins: unlike a
+        # partition, it has no other name by which the user could choose it.
         if len(jobs) > 1 and jobs[0].key != queue_of(jobs[0].key):
             raise AmbiguousID(jobs)
         if jobs:
             return jobs[0]
+
     return (yield from _search(keys, group, id_, prefer))
 
 
 def is_entry_id(id_: bytes) -> bool:
-    """Tell whether the server takes this for an entry ID, if only a bare number."""
+    """Tell whether the server takes this for an entry ID. A bare number is one too."""
     found = _ANY_ENTRY_ID.fullmatch(id_)
     return found is not None and all(int(part or 0) < 2**64 for part in found.groups())
 
@@ -68,7 +71,8 @@ def find_by_own_id(
     job, or if the ID is that of an entry, which needs no search."""
     if not is_entry_id(id_):
         return (yield from find_job(keys, group, id_, prefer))
-    # An own ID may look like one, as an order's number does. A user who may not run
+    # A job's own ID, such as an order's number, may look like an entry ID, so search
+    # for it if no entry has that ID. Errors are ignored, so that a user who may not run
     # XJOB can still name entries.
     with suppress(ReplyError):
         if not (_GENERATED_ID.fullmatch(id_) or (yield from jobs_at(keys, group, id_))):

@@ -27,7 +27,8 @@ from felixresp.tools.queries.text_replies import as_text
 class History(NamedTuple):
     queue: QueueGroup
     has_records: bool
-    oldest_ms: Sequence[int]  # Of each partition, if the user may run XRANGE.
+    # The time of each partition's oldest record, if the user may run XRANGE.
+    oldest_ms: Sequence[int]
 
 
 def read_history(queue: QueueGroup) -> RoundTrips[History | None]:
@@ -70,7 +71,8 @@ def find_success(
     """Find the record of a job that is not in its queue. Raises AmbiguousID."""
     with suppress(ReplyError):  # The user may not read results.
         ended = yield from by_result(as_text(list(keys)), as_text(id_))
-        # With any other result, a record is that of an earlier job with this ID.
+        # If the job's result is no success, any record belongs to an earlier job with
+        # the same ID.
         if ended.result and ended.state != SUCCEEDED:
             return None
     return (yield from find_record(keys, group, id_))
@@ -86,6 +88,7 @@ def find_record(
     """
     start = history_rank(b"%d-0" % (until_ms + 1)) if until_ms else 0
     jobs: list[Job] = []
+
     for key in keys:
         cursor = b"%x" % start
         with suppress(ReplyError):
@@ -96,9 +99,11 @@ def find_record(
                 jobs += [replace(read_map(Job, row), key=key) for row in rows]
                 if rows or cursor == b"0":
                     break
-        # The queue's own stream has no other name, so it wins over the partitions.
+        # The queue's own stream wins: unlike a partition, it has no other name by which
+        # the user could choose it.
         if jobs and jobs[-1].id == id_ and jobs[-1].key == queue_of(key):
             return jobs[-1]
+
     if sum(job.id == id_ for job in jobs) > 1:
         raise AmbiguousID(jobs)
     return max(jobs, key=lambda job: job.since, default=None)

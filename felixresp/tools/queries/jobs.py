@@ -12,7 +12,8 @@ from felixresp.job_format import job_id_at, job_id_of
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 STATES = "running", "cancelling", "retrying", "suspended", "waiting", "scheduled"
-SUCCEEDED = "succeeded"  # Only in a history, which no change reads.
+# The state of a record in a queue's history. No change applies to it.
+SUCCEEDED = "succeeded"
 Fields = Sequence[tuple[bytes, bytes]]
 
 
@@ -29,7 +30,8 @@ class Job:
     reason: bytes = b""
     fields: Fields = ()
     cut: int = 0
-    key: bytes = b""  # Of its stream. The client adds it.
+    # The key of the job's stream. It is not in the reply: the client adds it.
+    key: bytes = b""
 
     def field(self, name: bytes) -> bytes:
         return next((value for each, value in self.fields if each == name), b"")
@@ -85,11 +87,13 @@ def new_fields(
             msg = "write each field as name=value"
             raise ValueError(msg)
         fields.append((name, value))
+
     if not task:
         if args or kwargs or not fields:
             msg = "name a task, or give fields without arguments"
             raise ValueError(msg)
         return fields
+
     own = {
         b"task": task,
         b"id": job_id_at(now_ms).encode(),

@@ -6,7 +6,8 @@ from typing import Any
 
 
 class OwnText(str):
-    """A text that a tool searches jobs for by itself, and that no user has chosen."""
+    """Marks a search text that a tool has chosen, not a user. The dashboard allows such
+    a search even with --hide-arguments."""
 
     __slots__ = ()
 

@@ -128,6 +128,7 @@ class Application:
         server = ServerUrl.parse(url)
         if server.password:
             raise ValueError(_NO_PASSWORD)
+
         self._address = address
         self._sessions = Sessions(
             partial(Backend, url, hides_arguments=hides_arguments),
@@ -143,16 +144,19 @@ class Application:
     def build(self) -> web.Application:
         app = web.Application(middlewares=[self._guard], client_max_size=_FORM_BYTES)
         root = self._address.root
+
         for route, page in _PAGES.items():
             app.router.add_get(f"{root}/{route}", self._page_handler(page))
         for route, apply in _CHANGES.items():
             app.router.add_post(f"{root}/{route}", partial(self._change, apply))
+
         app.router.add_get("/live", _live)  # Probes do not go through the proxy.
         app.router.add_get(f"{root}/metrics", self._metrics.metrics)
         app.router.add_get(f"{root}/sign-in", self._login.show_form)
         app.router.add_post(f"{root}/sign-in", self._login.sign_in)
         app.router.add_post(f"{root}/sign-out", self._login.sign_out)
         app.router.add_static(f"{root}/static", HERE / "static")
+
         app.on_response_prepare.append(_add_headers)
         app.on_cleanup.append(self._close)
         return app
@@ -168,10 +172,12 @@ class Application:
             message = Message(403, "Unknown host name", text, code, names_server=False)
             session = self._login.session(request)
             return self._responses.show_message(request, session, message)
+
         if request.method == "POST" and not self._address.is_from_here(origin, host):
             return self._message(
                 request, 403, _UNCHANGED, "The form came from another site."
             )
+
         try:
             return await handler(request)
         except web.HTTPClientError as error:
@@ -204,6 +210,7 @@ class Application:
     ) -> web.StreamResponse:
         session = self._login.session(request)
         session.server.expire_connections()
+
         try:
             self._sessions.admit(session)
             visit = Visit(session, await read_form(request))

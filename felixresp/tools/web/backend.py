@@ -66,7 +66,8 @@ class _TryAgain(ReplyError):
 
 class _FailsFast(AbstractConnection):
     async def connect(self) -> None:
-        """The pool calls this before each request."""
+        """Connect if necessary, and ask to fail fast while a shard is down. The pool
+        calls this before each request."""
         if not self.is_connected:
             await super().connect()  # type: ignore[no-untyped-call]
             await ask_to_fail_fast(self)
@@ -148,8 +149,10 @@ class Backend:
             "socket_connect_timeout": _CONNECT_S,
             "socket_timeout": None,  # Each request has its own timeout.
         }
+
         self.url = replace(ServerUrl.parse(url), user=user, password=password)
         self.hides_arguments = hides_arguments
+
         self._connections = [_Connection(options) for _ in range(_POOL_SIZE)]
         self._idle: asyncio.LifoQueue[_Connection] = asyncio.LifoQueue()
         for connection in self._connections:
@@ -177,8 +180,11 @@ class Backend:
         *,
         is_change: bool = False,
     ) -> T:
-        """Raises Hidden, SignedOut or Unreachable. A change reads jobs whole, as it may
-        write them back: a page shows only its counts and errors."""
+        """Run the round trips. Raises Hidden, SignedOut or Unreachable.
+
+        With ``is_change``, nothing is hidden from the replies, as a change may write
+        back what it reads. A page shows only the change's counts and errors.
+        """
 
         async def send(commands: list[Command]) -> list[Any]:
             filters = [self._reply_filter(one, is_change=is_change) for one in commands]

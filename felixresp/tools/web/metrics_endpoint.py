@@ -38,6 +38,7 @@ class MetricsEndpoint:
         replies = []
         queues: Sequence[Stream] = ()
         shards: list[Shard] = []
+
         try:
             async with self._login.basic_auth(request) as server:
                 shards = await server.run(ask_shards())
@@ -55,6 +56,7 @@ class MetricsEndpoint:
             return web.Response(status=403, text=str(error))
         except Unreachable:
             replies, shards = [], []  # Reported as felixresp_up 0.
+
         accept = request.headers.get("Accept", "")
         body, content_type = exposition(replies, accept, shards, queues)
         return web.Response(body=body, headers={"Content-Type": content_type})

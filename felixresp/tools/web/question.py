@@ -44,20 +44,21 @@ class Question:
     back: Link  # The page that led here.
     title: str
     rows: Sequence[tuple[str, str]]
-    route: str  # Takes the form.
+    route: str  # The route that the form is posted to.
     hidden: Sequence[tuple[str, Value | None]]
     button: str  # Empty if there is nothing to confirm.
     is_destructive: bool = False  # Gets a red button.
     examples: Sequence[Example] = ()
     total: int = 0  # The number of jobs that the examples stand for.
-    trial: int = 0  # A second button changes only so many.
+    trial: int = 0  # If set, a second button changes only this many jobs.
     alternative: Link | None = None
-    command: Command = ()  # Does the same in one stream.
+    command: Command = ()  # A command that makes the same change in one stream.
     has_partitions: bool = False
 
     @property
     def shows_command(self) -> bool:
-        """A shell would cut a name at a zero byte, and so select other jobs."""
+        """Tell whether to show the command. A shell would cut a name at a zero byte,
+        and so select other jobs."""
         names = (word for word in self.command if isinstance(word, bytes))
         return bool(self.command) and not any(b"\0" in name for name in names)
 

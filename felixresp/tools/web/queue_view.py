@@ -15,7 +15,8 @@ from felixresp.tools.queries.queues import ask_each
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.web.visit import Message, Visit
 
-# The server tells the permissions only for a group.
+# What is offered for a stream without groups: the server tells a user's permissions
+# only for a group.
 _WITHOUT_GROUP = "run", "cancel", "enqueue", "runmany", "cancelmany"
 
 
@@ -23,10 +24,11 @@ _WITHOUT_GROUP = "run", "cancel", "enqueue", "runmany", "cancelmany"
 class QueueView:
     """What the pages on jobs show of a queue, and what the user may do in it."""
 
-    key: bytes  # Its name.
-    keys: Sequence[bytes]  # Of its streams.
-    name: bytes | None  # Of the group; None for a stream without groups.
-    # In the order of a job's life. Succeeded is there only if the server tells it.
+    key: bytes  # The queue's name.
+    keys: Sequence[bytes]  # The keys of its streams.
+    name: bytes | None  # The group's name; None for a stream without groups.
+    # The number of jobs in each state, in the order of a job's life. Succeeded is there
+    # only if the server tells it.
     counts: Mapping[str, int]
     allowed: Sequence[str]
     now: int
@@ -44,7 +46,8 @@ class QueueView:
 
     @property
     def has_keys(self) -> bool:
-        """Go by the settings, which a server of 0.8.0 tells too."""
+        """Tell whether the group has ordering keys. This goes by the settings, which a
+        server of 0.8.0 tells too."""
         settings = (one.settings for one in self.described.values())
         return any(
             one.get("key-field") and one.get("mode") != b"redis" for one in settings
@@ -69,15 +72,18 @@ async def count_jobs(visit: Visit, found: QueueGroup, name: bytes | None) -> Que
         ask_each(keys, lambda key: ("XGROUP", "DESCRIBE", key, found.group))
     )
     described = {key: read_map(Description, reply) for key, reply in replies.items()}
+
     groups = described.values()
     unread = sum(one.length for one in found.streams if one.key not in described)
     counts = {
         "scheduled": sum(stream.scheduled for stream in found.streams),
         "waiting": sum(group.lag for group in groups) + unread,
     }
+
     allowed = [*_WITHOUT_GROUP] if name is None else []
     for group in groups:
         allowed += *group.allowed_on_jobs, *group.allowed_on_many_jobs
+
     if groups:
         counts |= {
             "running": sum(group.claimed for group in groups),
@@ -88,6 +94,7 @@ async def count_jobs(visit: Visit, found: QueueGroup, name: bytes | None) -> Que
         lengths = [named(reply).get("history-length") for reply in replies.values()]
         if None not in lengths:
             counts[SUCCEEDED] = sum(filter(None, lengths))
+
     return QueueView(
         found.key, found.keys, name, counts, allowed, found.now, found, described
     )

@@ -76,12 +76,16 @@ class Responses:
         server is unreachable."""
         if isinstance(error, NotAllowed):
             session.cache.clear()
-        if isinstance(error, ShardUnreachable):  # A stale page would blame the server.
+        # Only a shard is down, but a stale page would say that the server is
+        # unreachable.
+        if isinstance(error, ShardUnreachable):
             session.cache.pop(request.raw_path, None)
+
         page = _cached(session, request.raw_path)
         if isinstance(error, Unreachable) and isinstance(page, Page):
             session.cache.keep(request.raw_path, _Cached(page, _PAGE_S))
             return self.show(request, session, page, is_stale=True)
+
         message = self._error_message(error, session.user)
         if isinstance(error, ReplyError) and (name := _group(request)):
             title = message.title.replace(_GROUP, name)
@@ -112,6 +116,7 @@ class Responses:
             "token": session.token,
             "user": session.user,
         }
+
         with hints_for(session.server.url):
             text = self._rendering.render(page.template, {**frame, **page.context})
         return web.Response(
@@ -152,6 +157,7 @@ class Responses:
                 title, _, effect = code.capitalize().partition(", and ")
                 text = f"{effect.capitalize()}. {text}" if effect else text
             return Message(503, title, text, reload_s=_RELOAD_S)
+
         if isinstance(error, NotAllowed):
             text = f"User {user or 'default'} lacks the permission to view this."
             return Message(403, f"{_GROUP} is not accessible", text, code)

@@ -45,6 +45,7 @@ async def _serve(application: Application, listen: str, port: int, root: str) ->
         max_line_size=_LINE_BYTES,
         shutdown_timeout=_SHUTDOWN_S,
     )
+
     await runner.setup()
     limit_accept_errors(log_line)
     try:
@@ -52,6 +53,7 @@ async def _serve(application: Application, listen: str, port: int, root: str) ->
         host, real_port, *_ = min(runner.addresses)
         url_host = f"[{host}]" if ":" in host else host
         print(f"the queues are on http://{url_host}:{real_port}{root}/", flush=True)
+
         stopped = asyncio.Event()
         for number in (signal.SIGINT, signal.SIGTERM):
             with suppress(NotImplementedError):  # On Windows a signal just ends it.

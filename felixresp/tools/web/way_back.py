@@ -1,7 +1,8 @@
 """The list to which a change returns.
 
 A list puts its own address into the parameter ``back`` of its links and forms, and each
-page passes that on. Without its filter, the next "all that match" would take every job.
+page passes that on. If the user came back to the list without its filter, the next "all
+that match" would take every job.
 """
 
 from __future__ import annotations

@@ -14,7 +14,8 @@ from felixresp.tools.queries.ending import Ended, Ending
 from felixresp.tools.queries.queues.restart import Restart, redrive
 
 STATES = "retrying", "scheduled"  # Every change applies to these.
-_NAMED_STATES = "waiting", "suspended"  # XJOB CANCELMANY takes these only if told to.
+# XJOB CANCELMANY takes jobs in these states only if the request names the state.
+_NAMED_STATES = "waiting", "suspended"
 STATES_OF = {
     "run": STATES,
     "retry": ("retrying", "dead"),
@@ -23,8 +24,9 @@ STATES_OF = {
 }
 # The subcommands of XJOB, as XGROUP DESCRIBE names those that are allowed.
 CHANGES = {"run": "runmany", "cancel": "cancelmany", "dead-letter": "deadletter"}
-_IN_DOUBT = "may have run"  # In a router's error.
-# For each batch of unlisted dead letters, the server searches from the lowest ID again.
+_IN_DOUBT = "may have run"  # A router's error has this if the outcome is unknown.
+# Unlisted dead letters are those that the server selects by the filter. For each batch
+# it searches from the lowest ID again, so a stream gets at most this many batches.
 _SEARCHES_MAX = 20
 _UNLISTED_BATCH_MIN = 5000
 
@@ -42,15 +44,17 @@ class Action:
         self.change = change
         self.selection = selection
         self.restart = restart
+
         self.done = 0
-        self.gone = 0  # They had left the selection's state.
-        self.unknown = 0  # Their change got no reply.
-        self.errors: dict[bytes, str] = {}  # By key.
+        self.gone = 0  # Jobs that had left the selection's state.
+        self.unknown = 0  # Jobs whose change got no reply.
+        self.errors: dict[bytes, str] = {}  # The error of each failed stream, by key.
         self.ending = Ending()
         self.is_stopped = False
         self.stop_signal = 0  # The signal that has stopped it, if any.
+
         self._current_key = b""
-        self._unanswered = 0
+        self._unanswered = 0  # Jobs in the request that awaits its reply.
 
     @property
     def left(self) -> int:
@@ -69,10 +73,13 @@ class Action:
     def steps(self) -> Iterator[RoundTrips[None]]:
         batches: Iterable[Batch] = self.selection.batches()
         if self.restart:
+            # Cancel the children of all jobs before redriving any job. Otherwise a
+            # child that is selected with its parent could run.
             batches = list(batches)
             for key, _, ids in batches:
                 if self._may_continue(key):
                     yield self._guarded(key, self.restart.prepare(key, ids))
+
         for key, state, ids in batches:
             while ids and self._may_continue(key):
                 if state == "dead":
@@ -80,9 +87,13 @@ class Action:
                 else:
                     yield self._guarded(key, self._change_pending(key, state, ids))
         yield from self._unlisted_steps()
-        if not (self.errors or self.is_stopped):  # Fewer matched than were counted.
+
+        # Without an error or a stop, the jobs that are left over no longer matched.
+        if not (self.errors or self.is_stopped):
             self.gone += self.left - self.busy
-        if self.ending.parents:  # Last, or a selected parent could run and escape.
+        # Wake the parents last. A parent that is selected too could otherwise start
+        # running, and so escape the change.
+        if self.ending.parents:
             yield wake_parents(self.ending.parents)
 
     def lose(self, error: str) -> None:
@@ -106,7 +117,9 @@ class Action:
 
     def _guarded(self, key: bytes, trips: RoundTrips[None]) -> RoundTrips[None]:
         self._current_key = key
-        if self.errors:  # If the server is still away, no job's outcome is in doubt.
+        # After an error, PING first. If the server is still unreachable, that fails
+        # before a change is sent, so no more jobs get an unknown outcome.
+        if self.errors:
             yield [("PING",)]
         try:
             yield from trips
@@ -118,15 +131,19 @@ class Action:
     def _change_dead(self, key: bytes, ids: list[bytes]) -> RoundTrips[None]:
         """Change these dead letters, and empty the list."""
         selection = self.selection
-        # A parent may have caught a failure while the question was open.
+        # Check for orphans again: a parent may have caught its child's failure while
+        # the user was being asked to confirm.
         wanted = yield from selection.orphans.filter_ids(key, ids)
         selection.count -= len(ids) - len(wanted)
+
         self._unanswered = len(wanted)
         busy_before = self.busy
-        if self.change == "discard":  # Steps stay: a parent can still retry its child.
+        # A discard keeps a job's steps, since its parent can still retry it.
+        if self.change == "discard":
             (done,) = yield from ask(xdlq(self.change, key, selection.group, *wanted))
         else:
             done = yield from redrive(key, selection.group, wanted, self.restart)
+
         self._count_reply(len(wanted) - (self.busy - busy_before), done)
         ids.clear()
 
@@ -143,15 +160,18 @@ class Action:
     def _change_pending(
         self, key: bytes, state: str, ids: list[bytes]
     ) -> RoundTrips[None]:
-        """Change the first of the IDs, and remove those from the list."""
+        """Change as many of the IDs as the server takes in one call, and remove those
+        from the front of the list."""
         self._unanswered = len(ids)
         subcommand = CHANGES["run" if self.change == "retry" else self.change]
         option = [state] if state in _NAMED_STATES else []
         group = self.selection.group
         (reply,) = yield from ask(("XJOB", subcommand, key, group, *option, *ids))
+
         del ids[: len(reply)]
         rows = list(filter(None, reply))
         self._count_reply(len(reply), len(rows))
+
         ended = (Ended.from_row(row, state) for row in rows)
         if self.change == "cancel":
             yield from self.ending.cancelled(key, ended)

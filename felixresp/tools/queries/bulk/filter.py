@@ -19,9 +19,10 @@ class Filter:
     text: bytes | None = None
     task: bytes | None = None
     pattern: bytes | None = None
-    is_for_fields: bool = False  # No reason need be searched for the text.
+    # Set if the text is sought in the fields alone, not in the failure reasons.
+    is_for_fields: bool = False
     key: bytes | None = None  # The whole value of the group's key field.
-    # Only XDLQ has the rest.
+    # Only XDLQ supports the filters below.
     reason_prefix: bytes | None = None
     reason_is: bytes | None = None
     reason_contains: bytes | None = None

@@ -14,7 +14,8 @@ from felixresp.tools.queries.jobs import SUCCEEDED, Job
 
 _COUNT_MAX = 1000
 _ID_MAX = 2**128 - 1
-_DUE_SHIFT = 136  # A cursor of the scheduled jobs begins with a due time.
+# A cursor of the scheduled jobs has a due time above this many low bits.
+_DUE_SHIFT = 136
 
 
 class _Ranked(NamedTuple):
@@ -56,12 +57,15 @@ class QueueScan:
         self._filter = filter_
         self._count = count
         self._is_merged = not filter_ or SUCCEEDED in states
+
         state, position, *stream = (cursor or f"{states[0]}-0").split("-")
         self._states = states[states.index(state) :]
         self._cursors: dict[int, int] = {}  # By the index of each unfinished stream.
         self._slowest = 0  # The index of the stream that is furthest behind.
         self._shift = 0  # The low bits of a cursor that the merge ignores.
-        self._held_back: list[_Ranked] = []  # Read, but ahead of that stream.
+        # Jobs that were read, but must wait: the slowest stream may have earlier ones.
+        self._held_back: list[_Ranked] = []
+
         self._begin_state(int(position, 16), int(stream[0]) if stream else 0)
 
     @property
@@ -93,9 +97,12 @@ class QueueScan:
             if job.state == SUCCEEDED:
                 position = history_rank(named(row)["record"])
             self._held_back.append(_Ranked(self._rank(index, position), job))
+
         self._cursors[index] = int(cursor, 16)
         if not self._cursors[index]:
             del self._cursors[index]
+
+        # List the jobs up to the slowest stream's cursor, and hold back the others.
         self._held_back.sort(key=lambda ranked: ranked.rank)
         ready = len(self._held_back)
         if self._cursors:
@@ -105,6 +112,7 @@ class QueueScan:
             ready = sum(rank <= last for rank, _ in self._held_back)
         self.jobs += [job for _, job in self._held_back[:ready]]
         del self._held_back[:ready]
+
         if not self._cursors:
             self._states = self._states[1:]
             self._begin_state(0, 0)
@@ -113,14 +121,18 @@ class QueueScan:
         """Find each stream's cursor from that of the stream that is furthest behind."""
         if not 0 <= first < len(self._keys):
             raise ValueError(first)
+
         is_by_due = tuple(self._states[:1]) == ("scheduled",) and not self._filter
         shift = self._shift = _DUE_SHIFT if is_by_due else 0
         self._slowest = first
         self._cursors = dict.fromkeys(range(first, len(self._keys)), 0)
+
         if self._is_merged:
             for index in range(len(self._keys)):
                 position = cursor >> shift
-                if index < first:  # It wins a tie, so it is past this position.
+                # An earlier stream wins a tie, so its job at this position has been
+                # listed already.
+                if index < first:
                     position += 1
                 self._cursors[index] = position << shift
         self._cursors[first] = cursor

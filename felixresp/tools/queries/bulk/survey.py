@@ -22,7 +22,7 @@ from felixresp.tools.queries.queues.orphans import Orphans
 
 GROUPS_MAX = 2000
 SELECTION_MAX = 2_000_000
-_BATCH = 200  # The server changes no more in one call.
+_BATCH = 200  # The most jobs that the server changes in one call.
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,9 @@ class Survey:
             key, self.group, state, cursor, self.filter, *self.options
         )
         del self._cursors[key, state]
-        if cursor != b"0":  # The streams take turns, so a part is a fair sample.
+        # Put the stream last. As the streams take turns, an unfinished survey is a fair
+        # sample.
+        if cursor != b"0":
             self._cursors[key, state] = cursor
         return key, state, rows
 
@@ -81,7 +83,8 @@ class Survey:
 
 
 class Summary(Survey):
-    """The jobs by task and pattern. A group is counted fully or not at all."""
+    """Counts the jobs in groups, by task and failure pattern. Once there are GROUPS_MAX
+    groups, no new one is added, so a group is counted fully or not at all."""
 
     options: Sequence[Arg] = ("SUMMARY",)
 
@@ -118,8 +121,9 @@ class Summary(Survey):
 
 
 class Selection(Survey):
-    """The IDs of the jobs. A change takes these and no others, each of them once,
-    whatever the workers do meanwhile. Compressed, an ID takes a few bytes."""
+    """Collects the IDs of the matching jobs. A change takes these and no others, each
+    of them once, whatever the workers do meanwhile. Compressed, an ID takes a few
+    bytes."""
 
     options = "JUSTID", "COUNT", _BATCH
 
@@ -134,7 +138,8 @@ class Selection(Survey):
         self.limit = SELECTION_MAX
         self.orphans = Orphans(group)
         self.counts = Counter[str]()  # By state.
-        # The streams whose dead letters the server selects, with the most to take.
+        # For each stream whose dead letters the server selects by the filter, without
+        # listing their IDs: the most to take.
         self.unlisted: dict[bytes, int] = {}
         self._batches: list[tuple[bytes, str, bytes]] = []
 

@@ -13,7 +13,7 @@ from felixresp.diagnosis.merging import Highest, Kept, Summed, merged
 from felixresp.tools.queries.queues import ask_each
 
 ROWS_MAX = 1000
-NAME_BYTES_MAX = 1000  # A longer key can have no rules.
+NAME_BYTES_MAX = 1000  # A longer key cannot be paused or given its own limits.
 STATES = "waiting", "running", "retrying", "suspended"
 
 
@@ -26,7 +26,8 @@ class KeyRow:
     running: Summed[int] = 0
     retrying: Summed[int] = 0
     suspended: Summed[int] = 0
-    attempts: Highest[int] = 0  # Of the job that has failed most often.
+    # The attempts of the key's job that has failed most often.
+    attempts: Highest[int] = 0
     reason: bytes = b""
     blocked_by: str = ""
     paused_until: Kept[int] = 0  # 0 unless the pause is timed.
@@ -47,7 +48,7 @@ class KeyRow:
 class KeyList:
     """A reply of XGROUP KEYS."""
 
-    keys: int = 0  # How many match, with those beyond the rows.
+    keys: int = 0  # The number of matching keys, including those without a row.
     with_rules: int = 0
     exact: bool = True  # If not, all counts are lower bounds.
     rows: Sequence[KeyRow] = ()
@@ -89,6 +90,7 @@ def _merge_lists(parts: Sequence[KeyList], *, lists_idle_keys: bool) -> KeyList:
     for part in parts:
         for row in part.rows:
             by_key.setdefault(row.key, []).append(row)
+
     is_cut = any(part.keys > len(part.rows) for part in parts)
     has_every_row = lists_idle_keys and not is_cut
     rows = [
@@ -96,6 +98,7 @@ def _merge_lists(parts: Sequence[KeyList], *, lists_idle_keys: bool) -> KeyList:
         for found in by_key.values()
     ]
     rows.sort(key=lambda row: (-row.backlog, row.key))
+
     exact = all(part.exact for part in parts)
     rule_counts = [part.with_rules for part in parts]
     with_rules = max(rule_counts) if lists_idle_keys else sum(rule_counts)
@@ -104,7 +107,9 @@ def _merge_lists(parts: Sequence[KeyList], *, lists_idle_keys: bool) -> KeyList:
         exact = exact and has_every_row
         total = max(part.keys for part in parts)
     else:
+        # A key with rules may be listed by every partition, but counts once.
         total = sum(part.keys for part in parts) - sum(rule_counts) + with_rules
+
     return KeyList(
         max(total, len(rows)) if is_cut else len(rows), with_rules, exact, rows
     )

@@ -35,14 +35,16 @@ def letters_at(
         keys, lambda key: ("XDLQ", "LIST", key, group, entry_id, entry_id)
     )
     holders = [key for key in keys if replies[key]]
-    # The queue's own stream has no other name, so it wins over the partitions.
+    # If several streams have the ID, the queue's own stream wins: unlike a partition,
+    # it has no other name by which the user could choose it.
     if len(holders) > 1 and holders[0] != queue_of(holders[0]):
         raise AmbiguousID([Job(entry_id, "dead", key=key) for key in holders])
     return read_rows(Letter, {key: replies[key] for key in holders[:1]})
 
 
 def as_job(letter: Letter) -> RoundTrips[Job]:
-    """This adds the fields that XDLQ LIST leaves out, if the user may read them."""
+    """Convert a dead letter to a job. Read the fields that XDLQ LIST leaves out, if the
+    user may."""
     fields = letter.fields or ()
     if letter.present and not fields:
         found = yield from ask_each_if_possible(
@@ -50,6 +52,7 @@ def as_job(letter: Letter) -> RoundTrips[Job]:
         )
         for _, words in found.get(letter.stream, ()):
             fields = list(zip(words[::2], words[1::2], strict=True))
+
     return Job(
         letter.id,
         "dead",

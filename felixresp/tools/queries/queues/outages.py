@@ -11,16 +11,20 @@ _NAMES = 8
 
 
 def require_whole(name: bytes, keys: Sequence[bytes], down: Sequence[Shard]) -> None:
-    """Raise ShardDown unless ``keys``, which the other shards have, are the whole
-    queue. Else a count would be too low, and a change would pass for complete."""
+    """Raise ShardDown unless ``keys``, the streams found on the shards that are up, are
+    the whole queue. Else a count would be too low, and a partial change would look
+    complete."""
     # A name with a hash tag has no partitions.
     if down and not keys and (b"{" not in name or lies_in(down, name)):
         msg = f"{down_text(down)}, and the other shards do not have this queue"
         raise ShardDown(msg)
+
     found = [key[len(name) :].decode() for key in keys if key != name]
     if not (found and down):
         return
-    # Only the keys tell how many partitions there are, and several numbers may fit.
+
+    # The number of partitions can only be inferred from the keys. The queue is whole if
+    # exactly one number fits them, and that is the number of keys found.
     layouts = (partition_keys("", count) for count in range(2, PARTITIONS_MAX + 1))
     fitting = [
         len(layout)

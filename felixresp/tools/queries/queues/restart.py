@@ -58,9 +58,13 @@ class _DeadJob(NamedTuple):
     def restart_commands(self) -> Iterator[Command]:
         hashes = self.hashes
         yield "XDLQ", "REDRIVE", self.stream, GROUP, self.entry_id
+        # Read the hashes before deleting them. If REDRIVE finds the job no longer dead,
+        # its steps would otherwise be lost: _restore_steps() writes them back.
         yield from (("HGETALL", key) for key in hashes)
         yield "DEL", *hashes, result_key(self.stream, self.job_id)
-        if self.steps:  # A task without steps would never delete the hash.
+        # The token gives the new run's children new IDs. It is not set for a task
+        # without steps, which would never delete the hash.
+        if self.steps:
             yield "HSETNX", self.steps_key, "restart", token_hex(8)
             yield from keep(self.steps_key)
 
@@ -77,14 +81,17 @@ class Restart:
         self._busy: set[Place] = set()
         self._cancelled_children: dict[
             Place, int
-        ] = {}  # A hash of the children that are no more.
+            # For each job whose children have all ended, the hash() of that set of
+            # children.
+        ] = {}
 
     def prepare(self, key: bytes, ids: Sequence[bytes]) -> RoundTrips[None]:
         """Cancel or discard the children of the dead letters among these entries."""
         for start in range(0, len(ids), _BATCH):
             for job in (yield from _read_dead(key, ids[start : start + _BATCH])):
                 places = job.children
-                # A child that still runs could report, and be taken for its successor.
+                # While a child's code still runs, the job stays dead: the child's
+                # report could be taken for that of the new child which replaces it.
                 if (yield from cancel_children(list(places))):
                     self._busy.add(job.place)
                 else:
@@ -96,7 +103,8 @@ class Restart:
         for start in range(0, len(ids), _BATCH):
             dead = yield from _read_dead(key, ids[start : start + _BATCH])
             self.busy += sum(job.place in self._busy for job in dead)
-            # Not one that has run since, and has other children now.
+            # Restart only jobs whose children prepare() has ended. A job that has run
+            # again since then has other children now.
             jobs = [
                 job
                 for job in dead
@@ -104,6 +112,7 @@ class Restart:
             ]
             if jobs:
                 done += yield from _restart(jobs)
+
         return done
 
 
@@ -133,10 +142,12 @@ def _read_dead(key: bytes, ids: Sequence[bytes]) -> RoundTrips[list[_DeadJob]]:
     }
     if not job_ids:
         return []
+
     replies = yield from in_transaction(
         *(("HGETALL", steps_key(stream, job_id)) for job_id in job_ids.values()),
         *(("XJOB", "GET", stream, GROUP, entry_id) for entry_id in job_ids),
     )
+
     rows = zip(job_ids.items(), replies, replies[len(job_ids) :], strict=False)
     return [
         _DeadJob(stream, entry_id, job_id, fields_of(steps))

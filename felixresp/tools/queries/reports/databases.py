@@ -19,7 +19,7 @@ _NAMES = 3
 class Database:
     database: int
     queues: int
-    names: Sequence[bytes]  # Of the queues with most waiting jobs.
+    names: Sequence[bytes]  # The names of the queues with most waiting jobs.
     waiting: int
     dead_letters: int
     complete: bool  # False if it has more queues than the server counts.
@@ -33,12 +33,14 @@ def other_databases(pattern: bytes = b"*") -> RoundTrips[list[Database]]:
     (reply,) = yield [("XOVERVIEW", "DATABASES", "MATCH", pattern)]
     if isinstance(reply, ReplyError):
         return []
+
     report = named(as_bytes(reply))
     waiting = defaultdict[int, Counter[bytes]](Counter)
     dead = Counter[int]()
     for db, name, jobs, letters in sorted(report["queues"]):
         waiting[db][name] += jobs
         dead[db] += letters
+
     found = [
         Database(
             database=db,

@@ -11,9 +11,12 @@ from typing import NamedTuple
 
 from felixresp.engine.rates import MINUTE_MS
 
-_SHARES = 0.5, 0.2, 0.05  # Of failures; a period is sought above each.
-_RISE_MIN = 3  # Times the share of failures outside the period.
+# Shares of failed attempts. For each, the period that exceeds it most is a candidate.
+_SHARES = 0.5, 0.2, 0.05
+# In an outage, the share of failures is at least this many times that outside it.
+_RISE_MIN = 3
 _EVIDENCE_MIN = 10  # A log-likelihood ratio that chance hardly reaches in a day.
+# An outage is over once the later successes would be this unlikely at its success rate.
 _CHANCE = 0.01
 
 
@@ -48,6 +51,7 @@ def find_outage(
         for minute, count in failed.items()
     ):
         return None
+
     minutes = _minutes(failed, done)
     first = None
     start = 0
@@ -55,6 +59,7 @@ def find_outage(
         failures, successes = _totals(minutes[period])
         _, later = _totals(minutes[period.stop :])
         is_over = (successes / (failures + successes)) ** later < _CHANCE
+
         outage = Outage(
             minutes[period.start].number * MINUTE_MS,
             (minutes[period.stop - 1].number + 1) * MINUTE_MS,
@@ -64,6 +69,8 @@ def find_outage(
         )
         if not outage.is_over:
             return outage
+
+        # This outage is over. Remove it, and look for a later one that goes on.
         first = first or outage
         del minutes[period]
         start = period.start
@@ -92,6 +99,7 @@ def _clearest_period(minutes: Sequence[_Minute], start: int) -> slice | None:
     all_failed, all_done = _totals(minutes)
     best = None
     best_evidence = -1.0
+
     for share in _SHARES:
         period = _heaviest_period(minutes, start, share)
         failed, done = _totals(minutes[period])
@@ -101,10 +109,13 @@ def _clearest_period(minutes: Sequence[_Minute], start: int) -> slice | None:
             rest_failed, rest_done
         )
         evidence = fit_apart - _log_likelihood(all_failed, all_done)
+
         rest_total = rest_failed + rest_done
         has_risen = failed * rest_total >= _RISE_MIN * rest_failed * (failed + done)
-        # Where most attempts fail, there need be no good times to compare with.
+        # If most of all attempts fail, that is an outage even without better minutes to
+        # compare with.
         is_clear = all_failed > all_done or (has_risen and evidence >= _EVIDENCE_MIN)
+
         if failed and is_clear and evidence > best_evidence:
             best = period
             best_evidence = evidence
@@ -119,6 +130,7 @@ def _heaviest_period(minutes: Sequence[_Minute], start: int, share: float) -> sl
     best = slice(0, 0)
     best_excess = 0.0
     excess = 0.0
+
     for at, (_, failed, done) in enumerate(minutes[start:], start):
         if excess <= 0:
             start = at

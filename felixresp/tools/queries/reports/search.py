@@ -14,11 +14,11 @@ from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.text_replies import as_bytes
 
 ID_BYTES = 1000  # The server's limit.
-_END = 4  # The pass after the last.
+_END = 4  # XFIND searches in passes 0 to 3, and then reports this pass.
 _RANDOM_ID = re.compile(rb"[0-9a-f]{8}(-?[0-9a-f]{4}){4}[0-9a-f]{8}")
 _ENTRY_ID = re.compile(rb".*[0-9]{13}-[0-9]+")
 _STATUS = re.compile(rb'\{\s*"status"\s*:\s*"([A-Z]{1,20})"')
-# With these, and with Celery's equivalents, the job has left its stream.
+# The statuses of results, ours and Celery's, whose job has left its stream.
 _FINAL = "SUCCESSFUL", "CANCELLED", "SUCCESS", "REVOKED"
 
 
@@ -31,7 +31,7 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    key: bytes = b""  # Of the stream; empty for Celery's result.
+    key: bytes = b""  # The stream's key; empty for Celery's result.
     result_key: bytes = b""
     value: bytes = b""  # The start of the record.
     size: int = 0
@@ -126,10 +126,12 @@ class JobSearch:
         request: Command = "XFIND", self._id, self._cursor, *self._options
         (reply,) = as_bytes((yield from ask(request)))
         found = read_map(_Reply, reply)
+
         self.now = found.now
         self.shards_down = found.shards_down
         self._cursor = found.cursor
         self._pass = named(reply)["pass"]
+
         for one in found.jobs:
             if is_within(one.key, self._key):
                 self._jobs[one.key, one.group, one.job.id] = one

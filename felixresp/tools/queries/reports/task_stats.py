@@ -41,8 +41,9 @@ class Percentiles(NamedTuple):
 class TaskRow:
     """The statistics of one task.
 
-    Times are in ms. Without a queue, it has all tasks that did not fit. Some figures
-    are computed only when they are used: a page shows few of many rows.
+    Times are in ms. The row without a queue sums up the tasks that got no row of their
+    own. Some figures are computed only when they are used: a page shows few of many
+    rows.
     """
 
     def __init__(self, parts: Sequence[_Row], now: int) -> None:
@@ -54,16 +55,22 @@ class TaskRow:
         self.last_failed: int = latest["last-failed"]
         self.last_reason: bytes = latest["last-reason"]
         self.dead: int = sum(part["dead"] for part in parts)
-        # A server of 0.8.0 or earlier sends none of these fields.
-        self.is_key_paused = bool(latest.get("key-paused"))  # Of its last failed job.
+
+        # A server of 0.8.0 or earlier sends none of the next three fields.
+        # key-paused is about the key of the task's last failed job.
+        self.is_key_paused = bool(latest.get("key-paused"))
         self._is_allowed_to_fail = all(part.get("failing-ms") == 0 for part in parts)
         keys = (part.get("suspects-in") for part in parts)
-        self.suspects_in: bytes | None = next(filter(None, keys), None)  # A stream.
-        # By Unix minute. Without failures, ``done`` may be by quarter of an hour.
+        # The key of a stream in which isolated jobs of the task wait to run one by one.
+        self.suspects_in: bytes | None = next(filter(None, keys), None)
+
+        # The keys are Unix minutes. For a task without failures, the done jobs may be
+        # summed by quarter of an hour.
         self.done_by_minute = self._series("done")
         self.failed_by_minute = self._series("failed")
         self.done = sum(self.done_by_minute.values())
         self.failed = sum(self.failed_by_minute.values())
+
         last_done = max(part["last-done"] for part in parts)
         self.outage = find_outage(
             self.failed_by_minute,
@@ -228,7 +235,8 @@ def by_period(
 
 
 def _parse_counts(text: bytes) -> dict[int, int]:
-    """Read ``KEY:COUNT,NEXT KEY:COUNT``. As JSON, that is several times faster."""
+    """Parse runs such as ``5:1,2 9:3``: a first key, and the counts of it and of the
+    following keys. Converting the text to JSON makes that several times faster."""
     counts: dict[int, int] = {}
     if text:
         words = b"[[%b]]" % text.replace(b":", b",").replace(b" ", b"],[")
@@ -263,13 +271,15 @@ def _commonest_pattern(
 ) -> bytes:
     """Return the commonest pattern of the outage, or of all failures.
 
-    Counts are by the hour. What an hour outside the outage has is subtracted, so that
-    the usual failures do not outnumber those of a short outage.
+    Counts are by the hour. Each pattern's usual count, from the hours outside the
+    outage, is subtracted, so that the usual failures do not outnumber those of a short
+    outage.
     """
     inside = Counter[bytes]()
     outside = Counter[bytes]()
     hours_inside = set()
     hours_outside = set()
+
     for minute, pattern, failures in counts:
         start = minute * MINUTE_MS
         if not outage or outage.since - HOUR_MS < start < outage.until:
@@ -278,5 +288,6 @@ def _commonest_pattern(
         else:
             outside[pattern] += failures
             hours_outside.add(minute)
+
     weight = len(hours_inside) / max(len(hours_outside), 1)
     return max(inside, key=lambda one: inside[one] - weight * outside[one], default=b"")

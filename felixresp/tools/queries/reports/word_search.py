@@ -12,7 +12,8 @@ from felixresp.tools.queries.reports.search import (
 )
 from felixresp.tools.queries.reports.text_search import TextSearch
 
-# A cursor has those of IDs, names and text. A part that is empty is not searched.
+# A cursor joins three cursors with "~": for IDs, names and text. "0" starts a search,
+# and an empty part is not searched.
 IDS = "0"
 IDS_AND_NAMES = "0~0"
 EVERYTHING = "0~0~0"
@@ -36,8 +37,8 @@ class WordSearch:
         *,
         thorough: bool = False,
     ) -> None:
-        """It stops after about ``count`` jobs. ``key`` keeps those of one queue.
-        Raises ValueError for a bad cursor."""
+        """Set up a search that stops after about ``count`` jobs. ``key`` limits it to
+        one queue. Raises ValueError for a bad cursor."""
         ids, names, text = (*cursor.split("~"), "", "")[:3]
         self.word = word
         self.ids = JobSearch(word, count, ids, key) if ids else None
@@ -91,7 +92,9 @@ class WordSearch:
     def cursor(self) -> str:
         """Return where another search can go on; empty if nothing is left."""
         parts = [part.cursor if part else "" for part in (self.ids, self.names)]
-        if self.text:  # It starts over for the queues of a shard that was down.
+        # If a shard was down, a finished text search starts over, to reach that shard's
+        # queues.
+        if self.text:
             parts.append(self.text.cursor or ("0" if self.text.shards_down else ""))
         return "~".join(parts).rstrip("~")
 
@@ -107,19 +110,22 @@ class WordSearch:
         return not self._unfinished() or len(self.jobs) >= self._count
 
     def step(self, *, is_late: bool = False) -> RoundTrips[None]:
-        """``is_late`` gives text its turn, so that a long search for an ID or a name
-        does not take all of a caller's time."""
+        """Advance the first unfinished search. With ``is_late``, prefer the text
+        search, so that a long search for an ID or a name does not take all of a
+        caller's time."""
         parts = self._unfinished()
         part = parts[-1 if is_late and self.text in parts else 0]
         if isinstance(part, TextSearch):
             yield from part.step(self._count - len(self.jobs))
             return
+
         try:
             yield from part.step()
         except ReplyError as error:
             if part is self.ids or not lacks_option(error):
                 raise
             self.names, self.lacks_names = None, True
+
         if self.has_id and not self._is_thorough:
             self.names = self.text = None
 

@@ -61,6 +61,7 @@ def read_roster(reply: Any, text: bytes = b"") -> Roster:
         if text in name:
             since[name] = min(since.get(name, inf), since_ms if count else inf)
             running += count
+
     names = sorted(since, key=lambda name: (since[name], name))
     busy = sum(ms != inf for ms in since.values())
     return Roster(
@@ -104,6 +105,7 @@ def read_workers(replies: Iterable[Any], jobs: int) -> list[Worker]:
             queues=sorted({*old.queues, *new.queues}),
             jobs=sorted((*old.jobs, *new.jobs), key=lambda job: job.since)[:jobs],
         )
+
     return sorted(
         found.values(),
         key=lambda worker: (worker.jobs[0].since if worker.jobs else inf, worker.name),

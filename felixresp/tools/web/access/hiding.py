@@ -22,7 +22,8 @@ from felixresp.tools.queries.text_replies import OwnText, as_bytes, as_text
 _HIDDEN = "…"
 _JOB_FIELDS = b"task", b"id", b"id_prefix", b"key", b"once"
 _RECORD_FIELDS = *_JOB_FIELDS, b"steps", b"delivered", b"redriven"
-# Of a job's hash of steps: its entry, and the steps' times, errors and children.
+# The fields of a job's hash of steps that may be shown: its entry ID, and the steps'
+# times, errors and children.
 _STEP_FIELD = re.compile(rb"entry$|(began|raised|failed|sent):")
 _NOT_JSON = ValueError, LookupError, TypeError, AttributeError, RecursionError
 
@@ -52,12 +53,14 @@ def reply_filter(command: Command) -> Callable[[Any], Any]:
 
 
 def _filter_fields(words: Sequence[bytes], shown: Sequence[bytes]) -> list[bytes]:
-    """Keep the shown fields. One more stands for all others, whose names may tell."""
+    """Keep the shown fields, and add one placeholder for all others: even their names
+    may reveal something."""
     visible: dict[bytes, bytes] = {}
     for name, value in zip(words[::2], words[1::2], strict=True):
         if name in shown or (name == b"parent" and Parent.read(as_text(value))):
             visible.setdefault(name, value)
-        elif name == b"message":  # By this a change knows a job of Celery.
+        elif name == b"message":
+            # Keep the name of this field, by which a change recognizes a job of Celery.
             visible[name] = _HIDDEN.encode()
     visible[b"args" if visible.get(b"task") else b"fields"] = _HIDDEN.encode()
     return [word for pair in visible.items() for word in pair]

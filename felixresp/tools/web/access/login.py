@@ -63,10 +63,12 @@ class Login:
         )
         if not user:  # An empty name would connect unauthenticated.
             return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
+
         source = self._client_address(request)
         if wait_s := ceil(self._rate_limiter.wait_s(source)):
             error = f"Too many wrong passwords. Try again in {age(wait_s * 1000)}."
             return self._form(request, next_url, user, error, 429)
+
         refund = self._rate_limiter.begin(source)
         try:
             secret = await self._sessions.start(user, password)
@@ -81,6 +83,7 @@ class Login:
                 request, next_url, user, "The server is unreachable.", 503
             )
         refund()
+
         await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
         return self._redirect_with_cookie(request, secret, self._local_url(next_url))
 
@@ -93,11 +96,13 @@ class Login:
         """Authenticate one request with HTTP Basic. Raises SignedOut or Unreachable."""
         header = request.headers.get("Authorization")
         source = self._client_address(request)
+
         if header is None:
             self._sessions.admit(self._sessions.visitor)
             self._sessions.visitor.server.expire_connections()
             yield self._sessions.visitor.server
             return
+
         if self._rate_limiter.wait_s(source):
             raise SignedOut
         server = self._sessions.connect(*_parse_basic(header))

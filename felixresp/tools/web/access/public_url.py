@@ -28,8 +28,10 @@ class PublicURL:
             has_password = "@" in (parts.netloc if parts.port is None else url)
         except ValueError:  # Its message would quote the URL.
             raise ValueError(msg) from None
+
         if parts.scheme not in ("http", "https") or not parts.netloc or has_password:
             raise ValueError(msg)
+
         root = parts.path.rstrip("/")
         is_secure = parts.scheme == "https"
         return cls(_normalize(parts.netloc, is_secure=is_secure), root, is_secure)

@@ -74,6 +74,8 @@ class Sessions:
         """Check a user's password. Raises SignedOut or Unreachable."""
         await server.authenticate()
         if self.requires_sign_in and server.url.user == "default":
+            # If the server also accepts the visitor, who sends no password, then the
+            # default user has none, and the check above has proved nothing.
             self.visitor.server.expire_connections()
             try:
                 await self.visitor.server.authenticate()
@@ -89,6 +91,7 @@ class Sessions:
         except BaseException:
             await server.close()
             raise
+
         secret = secrets.token_urlsafe()
         evicted = self._signed_in.keep(secret, Session(server, user))
         asyncio.get_running_loop().call_later(AGE_S, self._end_later, secret)

@@ -53,16 +53,20 @@ class ChangeForm:
         do = visit.text("do")
         if do not in _CHANGES:
             raise ValueError(do)
+
         named = visit.names("id") if visit.text("which") != "match" else ()
         if not all(id_.strip() for id_ in named):
             return Message(400, _UNCHANGED, "A job's ID is empty.")
         if not named and has_unusable_filter(visit):
             text = "A filter is empty or not valid. Select the dead letters again."
             return Message(400, _UNCHANGED, text)
-        # Named jobs can be changed while another shard is down.
+
+        # For named jobs, tolerate a refused XOVERVIEW: they can be changed while
+        # another shard is down.
         queue = await (visit.queue(ReplyError) if named else letter_group(visit))
         if named and "group" not in visit.values and len(queue.group_names) > 1:
             return Message(400, _UNCHANGED, "The queue has several groups: name one.")
+
         ids = []
         for id_ in named:
             place = await _place_of(visit, queue, id_)
@@ -70,9 +74,11 @@ class ChangeForm:
                 return place
             if place not in ids:
                 ids.append(place)
+
         from_start = bool(visit.text("restart"))
         if from_start and (do, queue.group) != ("redrive", GROUP.encode()):
             raise ValueError(do)
+
         names = {"key": queue.key, "group": queue.group}
         return cls(
             do=do,
@@ -127,6 +133,7 @@ class ChangeForm:
                 self.keys, by_id=self.from_start, known_count=known
             )
             await server.run(trips, _SEARCH_S)
+
         return Action(change, selection, Restart() if self.from_start else None)
 
 
@@ -140,9 +147,12 @@ async def _place_of(
         if queue_of(key) != queue.key:
             raise ValueError(key)
         return key, id_
-    # If it has left the queue's own stream, no partition's job may stand in for it.
+
+    # A plain entry ID means the queue's own stream. If the job has left that stream, a
+    # partition's job with the same ID must not be changed instead.
     if ENTRY_ID.fullmatch(named) and queue.key in queue.group_keys:
         return queue.key, named
+
     try:
         trips = find_letters(queue.group_keys, queue.group, named)
         found = await visit.session.server.run(trips)

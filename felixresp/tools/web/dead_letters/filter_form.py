@@ -24,7 +24,8 @@ AGES: Mapping[str, str] = {
 _SINCE = {"15min": 15 * _MINUTE, "1h": _HOUR}
 _UNTIL = {"before-1h": _HOUR, "before-1d": _DAY, "before-7d": 7 * _DAY}
 _TEXTS = "reason", "exactly", "contains", "pattern", "task", "text"
-# "Has none" is a parameter of its own, because a change refuses an empty one.
+# To select jobs without a task or a reason takes a parameter of its own, because a
+# change refuses an empty filter.
 _HAS_NONE = {"task": "no_task", "pattern": "no_reason", "exactly": "empty_reason"}
 
 
@@ -72,6 +73,7 @@ def read_filter(visit: Visit, now: int) -> Filter:
     values = link_values(visit)
     age = values["age"]
     prefix = values["reason"] if values["exactly"] is None else ""
+
     return Filter(
         text=values["text"].encode() or None,
         task=values["task"],
@@ -101,6 +103,7 @@ def form_values(filter_: Filter) -> Mapping[str, Value | None]:
         "since": filter_.since_ms,
         "until": filter_.until_ms,
     }
+
     for name, has_none in _HAS_NONE.items():
         if values[name] == b"":
             values |= {name: None, has_none: 1}

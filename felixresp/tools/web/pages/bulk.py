@@ -29,7 +29,7 @@ from felixresp.tools.web.queue_view import QueueView, view_queue
 from felixresp.tools.web.refusals import error_text, read_only
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
-WAIT_S = 2.0  # Then a request is answered with the progress.
+WAIT_S = 2.0  # After this time, a request is answered with the progress so far.
 _UNCHANGED = "Nothing was changed."
 _NO_SUCH_PLAN = Message(
     404,
@@ -44,7 +44,7 @@ class _Plan:
     ) -> None:
         self.queue, self.action, self.back = queue, action, back
         self.is_confirmed = self.is_ticked = False
-        self.error = ""  # Of the counting.
+        self.error = ""  # The error that ended the counting, if any.
         self.examples: list[Example] = []
         self._task: asyncio.Task[None] | None = None
 
@@ -57,7 +57,8 @@ class _Plan:
         await asyncio.wait([self._task], timeout=WAIT_S)
 
     async def stop(self) -> None:
-        """After the current batch, each of whose requests has a deadline."""
+        """Stop the work, and wait until its current batch is done. That wait is
+        bounded, as each request has a deadline."""
         if self._task is not None and self.is_running:
             self.action.is_stopped = True
             await asyncio.wait([self._task])
@@ -79,24 +80,30 @@ async def select(visit: Visit) -> Redirect | Message:
         raise ValueError(do)
     if CHANGES[do] not in queue.allowed:
         return read_only(visit, "@manage")
+
     back = {**queue.values, "state": state, **filter_values(filter_)}
     given = (name for name in ("q", "task", "pattern") if name in visit.values)
     if has_empty_key(visit) or any(not visit.text(name).strip() for name in given):
         text = "A filter is empty. Select the jobs again."
         return Redirect("jobs", back, Flash(_UNCHANGED, text, is_bad=True))
+
     selection = Selection(queue.keys, queue.group, [state], filter_)
     if is_ticked := visit.text("which") != "match":
         selection = _ticked_selection(visit, queue, state)
         if not selection.count:
             text = "Select some jobs, or all that match."
             return Redirect("jobs", back, Flash("Nothing was selected.", text))
+
     plans = visit.session.actions
     running = [id_ for id_, plan in plans.items() if plan.is_running]
     if len(running) == ACTIONS_MAX:
         text = f"{ACTIONS_MAX} actions are in progress: wait for one, or stop it."
         return Redirect("jobs", back, Flash(_UNCHANGED, text, is_bad=True))
     for id_ in running:
-        plans.use(id_)  # So another makes room.
+        # Mark the running plans as recently used, so that the cache evicts an idle one
+        # to make room.
+        plans.use(id_)
+
     id_ = token_urlsafe(12)
     plan = _Plan(queue, Action(do, selection), back)
     plans.keep(id_, plan)
@@ -106,7 +113,8 @@ async def select(visit: Visit) -> Redirect | Message:
 
 
 def _ticked_selection(visit: Visit, queue: QueueView, state: str) -> Selection:
-    """A row's value is its ID, a space, and what its key has after the queue's name."""
+    """Select the ticked rows. A row's value is its ID, a space, and the suffix that its
+    stream's key has after the queue's name."""
     jobs = []
     for value in dict.fromkeys(visit.names("job")):
         id_, _, suffix = value.partition(b" ")
@@ -122,6 +130,7 @@ async def show(visit: Visit) -> Page | Redirect | Message:
         return _NO_SUCH_PLAN
     if not plan.is_running and (note := _final_note(visit, plan)):
         return Redirect("jobs", plan.back, note)
+
     action, selection, queue = plan.action, plan.action.selection, plan.queue
     where = printable(queue.key)
     if len(queue.keys) > 1:
@@ -129,7 +138,9 @@ async def show(visit: Visit) -> Page | Redirect | Message:
     title = bulk.question(action.change, selection)
     if plan.is_running and not plan.is_confirmed:
         title = f"Counting: {number(selection.count)} match so far"
-    # Without a request, which could wait for a shard that is down.
+
+    # Use the local clock: a request for the server's time could wait for a shard that
+    # is down.
     now = SystemClock().wall_ms()
     question = Question(
         key=queue.key,
@@ -148,6 +159,7 @@ async def show(visit: Visit) -> Page | Redirect | Message:
         examples=plan.examples,
         total=selection.count,
     )
+
     if not plan.is_running:
         return question.page(now)
     context = {
@@ -159,7 +171,7 @@ async def show(visit: Visit) -> Page | Redirect | Message:
 
 
 def _final_note(visit: Visit, plan: _Plan) -> Flash | None:
-    """None while the question is open."""
+    """Return the note that ends a plan, or None while it awaits confirmation."""
     action = plan.action
     if plan.is_confirmed:
         return bulk_change.result(action, visit.session.user)

@@ -44,12 +44,14 @@ async def run_now(visit: Visit) -> Redirect:
     row, _ = await _schedule(visit)
     if isinstance(row, Flash):
         return _back(visit, row)
+
     try:
         entry_id = await visit.ask("XCRON", "RUN", row.key, row.name)
     except ReplyError as error:
         return _back(visit, refusal(_UNCHANGED, visit.session.user, error))
     except Unreachable:
         return _back(visit, NO_REPLY)
+
     if entry_id is None:
         return _back(visit, _DELETED)
     return _back(

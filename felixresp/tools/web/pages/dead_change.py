@@ -41,20 +41,24 @@ async def question(visit: Visit) -> Page | Redirect | Message:
     form = await ChangeForm.read(visit, now, until_ms=now)
     if isinstance(form, Message):
         return form
+
     if visit.text("which") == "chosen" and not form.ids:
         note = Flash(
             "Nothing was selected.", "Select some dead letters, or all that match."
         )
         return form.redirect(note)
+
     group = await server.run(describe_group(form.keys, form.queue.group))
     if form.do not in group.allowed:
         return read_only(visit, "@manage")
     if too_late := await _too_late_note(visit, form):
         return form.redirect(too_late)
+
     action = await form.select(server)
     selection, count = action.selection, action.selection.count
     if not (count or selection.orphans.count):
         return form.redirect(_NO_MATCH)
+
     how = " from the start" if form.from_start else ""
     title = f"{bulk.question(action.change, selection)}{how}?"
     with_orphans = Link("Include the orphans…", "ask", {**form.values(), "orphans": 1})
@@ -93,7 +97,8 @@ async def _too_late_note(visit: Visit, form: ChangeForm) -> Flash | None:
     if len(form.ids) != 1:
         return None
     ((key, id_),) = form.ids
-    with suppress(ReplyError):  # This spares a search of the history.
+    # If the job is still a dead letter, the history need not be searched.
+    with suppress(ReplyError):
         if await visit.session.server.run(letters_at([key], form.queue.group, id_)):
             return None
     return await success_note(visit, [key], form.queue.group, id_)
@@ -107,6 +112,7 @@ def _rows(
         ids = (printable(id_.replace(b"@", b" in ", 1)) for id_ in form.named_ids)
         rows.append(("Selection", ", ".join(ids)))
     rows += bulk.preview_rows(action, now)
+
     remaining = group.dead_letters - action.selection.count
     is_enough = remaining < int(group.settings.get("max-dead-letters", 0))
     resumes = "dead-letters" in group.blocked_by and is_enough
@@ -136,7 +142,9 @@ def _equivalent_command(form: ChangeForm, selection: Selection) -> Command:
     if form.ids:
         ids = [id_ for key, id_ in form.ids if key == form.keys[0]]
         return xdlq(form.do, form.keys[0], selection.group, *ids)
-    if selection.sample():  # Some may be children, which must be checked again.
+    # The selection lists IDs because some jobs may be children. A command would not
+    # check again whether those are orphans.
+    if selection.sample():
         return ()
     key = next(key for key, count in selection.unlisted.items() if count)
     which = "ALL", *selection.filter.options(), "LIMIT", selection.unlisted[key]
@@ -150,10 +158,12 @@ async def change(visit: Visit) -> Redirect | Message:
         return form
     if not (form.ids or form.count):
         raise ValueError(form.count)
+
     try:
         action = await form.select(session.server)
     except (ReplyError, Unreachable) as error:
         return form.redirect(refusal(_UNCHANGED, session.user, error))
+
     selection = action.selection
     if not form.ids:
         if selection.count > form.count:
@@ -161,6 +171,7 @@ async def change(visit: Visit) -> Redirect | Message:
             text = f"{were} matched when you confirmed; {are} match now."
             return Redirect("ask", form.values(), Flash(_UNCHANGED, text))
         selection.count = min(visit.number("limit") or form.count, form.count)
+
     await bulk_change.perform(session.server, action, _TIMEOUT_S)
     note = (
         await _too_late_note(visit, form)

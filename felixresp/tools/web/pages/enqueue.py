@@ -47,17 +47,20 @@ async def enqueue(visit: Visit) -> Page | Redirect | Message:
         return _CELERY
     if visit.text("once"):
         return await _add(visit, queue)
+
     typed = {name: visit.values.get(name, ("",))[-1].strip() for name in _INPUTS}
     task, args, kwargs, lines = (text.encode() for text in typed.values())
     pairs = [line for line in lines.splitlines() if line]
     if len(task + args + kwargs + lines) > _BYTES_MAX or len(pairs) > _FIELDS_MAX:
         command = hint("jobs enqueue", queue.key)
         return _form(queue, typed, f"the job is too large: use {command} instead")
+
     try:
         fields = new_fields(task, args, kwargs, pairs, queue.now)
         key = stream_for(queue.key, queue.keys, fields)
     except ValueError as error:
         return _form(queue, typed, str(error))
+
     return _confirmation(queue, key, fields)
 
 
@@ -86,7 +89,8 @@ def _confirmation(queue: QueueView, key: bytes, fields: Fields) -> Page:
 
 
 async def _target(visit: Visit) -> QueueView:
-    """Raises Hidden: a new job would tell whether another has its unique value."""
+    """Return the request's queue. Raises Hidden if arguments are hidden: enqueueing
+    would reveal whether another job has the same unique value."""
     if visit.session.server.hides_arguments:
         raise Hidden
     return await view_queue(visit)
@@ -102,9 +106,13 @@ async def _add(visit: Visit, queue: QueueView) -> Redirect:
     key = visit.name("stream") or queue.key
     if key not in queue.keys:
         raise ValueError(key)
+
     if once in session.cache:  # A double click, or the browser's back button.
         return Redirect("jobs", queue.values, Flash("This job was already sent."))
+    # Mark the form as sent before sending the job. Otherwise a second click during the
+    # request would enqueue the job twice.
     session.cache.keep(once, None)
+
     try:
         id_ = await visit.ask("XJOB", "ADD", key, *visit.names("word"))
     except ReplyError as error:

@@ -30,9 +30,11 @@ async def question(visit: Visit) -> Page | Redirect | Message:
     reply = await visit.ask("XGROUP", "DESCRIBE", job.key, group)
     if "nack" not in read_map(Description, reply).allowed:
         return read_only(visit, "@consume")
+
     has_left = job.state in ("", "finished")
     if has_left and (note := await success_note(visit, [job.key], group, job.id)):
         return _to_job(visit, job, note)
+
     key = queue_of(job.key)
     return Question(
         key=key,
@@ -60,7 +62,8 @@ async def change(visit: Visit) -> Redirect:
     if read_error:
         giving_up.ending.fail("result", 1, read_error)
     note = await apply(visit, giving_up)
-    if giving_up.id:  # The server takes it for a worker's XNACK, and logs nothing.
+    # Log the change here: the server takes it for a worker's XNACK, and logs nothing.
+    if giving_up.id:
         where = f"group {repr(group)[1:]} of stream {repr(job.key)[1:]}"
         what = f"dead-lettered job {printable(job.id)}"
         log_line(f"user {user!r} {what} in {where}", "info")
@@ -78,9 +81,11 @@ async def _read_job(visit: Visit) -> tuple[Job, str]:
     key, group, id_ = visit.name("key"), visit.name("group"), visit.name("id")
     if not id_:
         raise ValueError(id_)
+
     with suppress(ReplyError):
         if jobs := await visit.session.server.run(jobs_at([key], group, id_)):
             return jobs[0], ""
+
     try:
         entries = await visit.ask("XRANGE", key, id_, id_, "COUNT", 1)
     except NotAllowed as error:

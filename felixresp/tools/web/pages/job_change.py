@@ -32,7 +32,7 @@ from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 from felixresp.tools.web.way_back import given_back, way_back
 
 _UNCHANGED = "Nothing was changed."
-# As XGROUP DESCRIBE names them.
+# The permission for a change, as XGROUP DESCRIBE names it, where the names differ.
 _PERMISSIONS = {"dead-letter": "deadletter", "kill": "cancel"}
 
 
@@ -43,6 +43,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
         return job
     if _PERMISSIONS.get(do, do) not in queue.allowed:
         return read_only(visit, "@manage")
+
     now = " now" if do == "run" else ""
     names: dict[str, Value | None] = {
         "key": queue.key,
@@ -51,6 +52,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
         "back": given_back(visit),
     }
     kill = Link("Cancel and kill…", "job", {"do": "kill", **names})
+
     return Question(
         key=queue_of(queue.key),
         group=queue.name,
@@ -96,8 +98,10 @@ async def apply(visit: Visit, change: JobChange) -> Flash:
         if not change.id:
             return NO_REPLY
         change.ending.lose(str(error))
+
     if change.id:
         return _outcome(change)
+
     job = change.job
     if note := await success_note(visit, [job.key], change.group, job.id):
         return note
@@ -135,21 +139,25 @@ async def _changeable(visit: Visit, queue: QueueView) -> Job | Redirect | Messag
     do = visit.text("do")
     if do not in APPLIES:
         raise ValueError(do)
+
     job = await named_job(visit, queue)
     if isinstance(job, Message) or (job is not None and job.state in APPLIES[do]):
         return job
+
     text = "The job has come due, is finished or was cancelled."
     if job is not None:
         text = f"The job is {job.state}. {CHANGES[do].refusal}"
     note = None
     if job is None or job.state == "finished":
         note = await success_note(visit, queue.keys, queue.group, visit.name("id"))
+
     back = _back(visit, queue)
     return Redirect(back.route, back.query, note or Flash(_UNCHANGED, text))
 
 
 def _back(visit: Visit, queue: QueueView, state: str = "") -> Link:
-    """A job's link names its partition, but the default way back is the whole queue."""
+    """Return the list to go back to. By default that is the whole queue's, although a
+    job's link names its partition."""
     if state == "cancelling":
         return way_back(visit, "workers", {})
     query: dict[str, Value | None] = {

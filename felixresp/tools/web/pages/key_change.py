@@ -32,6 +32,7 @@ async def question(visit: Visit) -> Page | Message:
     group = await visit.session.server.run(describe_group(streams, queue.group))
     if f"{do}key" not in group.allowed:
         return read_only(visit, "@manage")
+
     names = {"key": queue.key, "group": queue.group, "job_key": key}
     return Question(
         key=queue.key,

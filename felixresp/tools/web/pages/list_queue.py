@@ -18,11 +18,13 @@ async def list_queue(visit: Visit) -> Page | Message:
         return Message(
             404, f"No list {printable(key)}", text, elsewhere=await visit.elsewhere(key)
         )
+
     row, elements, refusal = found.lists.rows[0], [], ""
     try:
         elements = await server.run(read_ends(key, row.length))
     except ReplyError as error:
         refusal = str(error)
+
     context = {"row": row, "elements": elements, "refusal": refusal}
     full = await server.shortages()
     return Page("list.html", context | {"full": full}, found.now)

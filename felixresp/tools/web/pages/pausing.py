@@ -27,6 +27,7 @@ async def question(visit: Visit) -> Page | Message:
     group = await visit.session.server.run(describe_group(keys, queue.group))
     if "pause" not in group.allowed:
         return read_only(visit, "@manage")
+
     names = {"key": queue.key, "group": queue.group}
     return Question(
         key=queue.key,

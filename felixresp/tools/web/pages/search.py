@@ -17,9 +17,10 @@ from felixresp.tools.queries.reports.word_search import (
 from felixresp.tools.web.visit import Message, Page, Visit
 
 ROWS = 50
-SEARCH_S = 3.0  # Then the page shows what it has, and offers to search on.
-_LOOKUP_SHARE = 2 / 3  # Of that time, for IDs and names. The rest is kept for text.
-_QUEUES = 10  # Listed with how far they were searched.
+SEARCH_S = 3.0  # After this time, the page shows what it has, and offers to search on.
+# The share of SEARCH_S for IDs and names. The rest is kept for text.
+_LOOKUP_SHARE = 2 / 3
+_QUEUES = 10  # The most queues that are listed with how far they were searched.
 
 
 async def search(visit: Visit) -> Page | Message:
@@ -34,15 +35,18 @@ async def search(visit: Visit) -> Page | Message:
             f"Enter a job's ID{what} in the bar above, of {ID_BYTES:,} bytes at most."
         )
         return Message(400 if text else 200, "Find a job", hint)
+
     key = visit.name("key") if "key" in visit.values else None
     found = WordSearch(text.encode(), ROWS, cursor or first_cursor, key)
     server, began_s, spent_s = visit.session.server, seconds(), 0.0
     while not found.is_done and spent_s <= SEARCH_S:
         await server.run(found.step(is_late=spent_s > SEARCH_S * _LOOKUP_SHARE))
         spent_s = seconds() - began_s
+
     queues = list(found.text.queues.values()) if found.text else []
     queues.sort(key=lambda one: (one.is_whole, not one.matches, not one.has_history))
     history = await server.run(history_without(found.ids)) if found.ids else None
+
     context = {
         "reports": reports,
         "wording": wording,

@@ -27,6 +27,7 @@ async def tasks(visit: Visit) -> Page:
     key, task = visit.name("key") or None, visit.name("task") or None
     sort = visit.text("sort") if visit.text("sort") in SORTS else "failing"
     found = await _read(visit, tasks_request(key, *[task] if task else ()), sort)
+
     context = {
         "found": found,
         "elsewhere": () if found.rows else await visit.elsewhere(key),
@@ -37,12 +38,14 @@ async def tasks(visit: Visit) -> Page:
         "skip": visit.skip,
         "rows": ROWS,
     }
+
     template = "task" if key and task and found.rows else "tasks"
     return Page(f"reports/{template}.html", context, found.now, refresh_s=_REFRESH_S)
 
 
 async def failed_tasks(visit: Visit, key: bytes | None = None) -> Tasks:
-    """For other pages, which do without if the server or the user lacks XTASKS."""
+    """Read the failing tasks for another page; none if the server or the user lacks
+    XTASKS."""
     with suppress(ReplyError):
         if names := failed_names(await visit.ask(*failed_request(key))):
             return await _read(visit, tasks_request(key, *names), "failing")
@@ -50,5 +53,6 @@ async def failed_tasks(visit: Visit, key: bytes | None = None) -> Tasks:
 
 
 async def _read(visit: Visit, request: Sequence[Arg], sort: str) -> Tasks:
-    """Thousands of tasks take a second to read, which must not hold up other pages."""
+    """Ask for the tasks, and parse them in a thread: thousands take a second, which
+    must not hold up other pages."""
     return await to_thread(read_tasks, await visit.ask(*request), sort)

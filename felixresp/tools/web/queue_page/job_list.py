@@ -25,8 +25,8 @@ from felixresp.tools.web.queue_view import QueueView
 from felixresp.tools.web.visit import Message, Visit
 
 ROWS = 50
-SEARCH_S = 2.0  # Then the page shows what it has, and offers to search on.
-COUNT_S = 1.0  # The same for the counts by task and reason.
+SEARCH_S = 2.0  # After this time, the page shows what it has, and offers to search on.
+COUNT_S = 1.0  # The same time limit for the counts by task and reason.
 SAMPLE = 1000
 _GROUPS_SHOWN = 30
 _UNSUPPORTED = "The filter is not supported"
@@ -94,18 +94,22 @@ async def read_jobs(visit: Visit, queue: QueueView, state: str, rows: int) -> Li
     run, filter_ = visit.session.server.run, read_filter(visit)
     summary = await _summary(visit, queue, state, filter_)
     is_counting = bool(summary and not summary.is_done and visit.text("count"))
+
     states = _LISTED.get(state, (state,))
     scan = QueueScan(
         queue.keys, queue.group, states, filter_, rows, visit.text("cursor")
     )
+
     until_s = seconds() + SEARCH_S
-    # A merged search gets ahead only once it has read from every partition.
+    # A scan of succeeded jobs merges the partitions, so it advances only once it has
+    # read from each. Take that many steps even if the time is up.
     required_steps = len(queue.keys) if state == SUCCEEDED else 1
     while not (scan.is_done or is_counting):
         await run(scan.step())
         required_steps -= 1
         if seconds() >= until_s and required_steps <= 0:
             break
+
     tells_of_history = not state or (state == SUCCEEDED and (filter_ or not scan.jobs))
     context = {
         "history": await run(read_history(queue.found)) if tells_of_history else None,
@@ -129,6 +133,7 @@ async def read_jobs(visit: Visit, queue: QueueView, state: str, rows: int) -> Li
             id_ for id_, one in visit.session.actions.items() if one.is_running
         ],
     }
+
     kept = kept_by_tabs(filter_)
     return Listing("queue/jobs.html", state, context, kept, is_busy=is_counting)
 
@@ -164,7 +169,8 @@ async def _count(
 ) -> Summary:
     """Count for a while. With the parameter ``count``, go on from the last time."""
     name = f"summary {queue.values} {state} {filter_}"
-    summary = visit.session.cache.pop(name, None)  # No other request may advance it.
+    # Take the summary out of the cache, so that no other request advances it meanwhile.
+    summary = visit.session.cache.pop(name, None)
     if not (isinstance(summary, Summary) and visit.text("count")):
         summary = Summary(queue.keys, queue.group, [state], filter_)
     until_s = seconds() + COUNT_S
@@ -181,9 +187,11 @@ def _summary_context(summary: Summary, filter_: Filter) -> Mapping[str, object]:
     groups, totals = summary.groups, Counter[bytes]()
     for one in groups:
         totals[one.task] += one.count
+
     tasks: dict[bytes, list[Group]] = {}
     for one in groups[:_GROUPS_SHOWN]:
         tasks.setdefault(one.task, []).append(one)
+
     matching = sum(
         one.count
         for one in groups
@@ -191,6 +199,7 @@ def _summary_context(summary: Summary, filter_: Filter) -> Mapping[str, object]:
         and filter_.pattern in (None, one.pattern, one.pattern_id.encode())
     )
     is_whole = summary.is_done and totals.total() == summary.count
+
     return {
         "count": summary.count,
         "is_done": summary.is_done,

@@ -26,12 +26,14 @@ async def read_keys(visit: Visit, queue: QueueView) -> Listing:
     if key or only not in _CHOICES:
         only = ""
     count = min(visit.number("rows") or ROWS, ROWS_MAX)
+
     streams = list(queue.described) or queue.keys
     try:
         trips = list_keys(streams, queue.group, count, only=only, key=key)
         found, refusal = await visit.session.server.run(trips), ""
     except ReplyError as error:
         found, refusal = KeyList(), keys.refusal(error, "keys")
+
     context = {
         "found": found,
         "refusal": refusal,

@@ -27,7 +27,8 @@ from felixresp.tools.web.visit import Visit
 
 SAMPLE = 100
 _REASONS_SHOWN = 20
-COUNT_S = 10.0  # Then the page lists the letters without the counts by reason.
+# After this time, the page lists the dead letters without the counts by reason.
+COUNT_S = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,10 +69,12 @@ async def read_letters(visit: Visit, queue: QueueView) -> Listing:
     reasons, search = found.reasons, found.search
     if not visit.text("stop"):
         await search.advance(visit, began_s)
+
     matching = reasons.matching(filter_) if filter_ else queue.counts["dead"]
     if filter_.reads_entries and search.is_done and not visit.text("from"):
         matching = search.scan.matched
     is_scanning = not search.is_done and not visit.text("stop")
+
     context = {
         "form": link_values(visit),
         "filter": filter_,
@@ -87,6 +90,7 @@ async def read_letters(visit: Visit, queue: QueueView) -> Listing:
         "skip": visit.skip,
         "rows": ROWS,
     }
+
     kept = {"q": visit.text("text"), "task": filter_.task, "job_key": filter_.key}
     return Listing("queue/letters.html", "dead", context, kept, is_busy=is_scanning)
 
@@ -101,11 +105,13 @@ async def _resume_or_start(
     found = visit.session.cache.use(name)
     if isinstance(found, _PageState) and not found.search.is_done:
         return found
+
     if filter_ or visit.text("count") or not is_sampled(queue, "dead"):
         total = queue.counts["dead"]
         reasons = await _reasons(visit, target, filter_.before(now), total)
     else:
         reasons = await _sampled_reasons(visit, target)
+
     all_ = filter_.reads_entries and not start
     search = Search(target, filter_.before(now), start or START, all_=all_)
     found = _PageState(reasons, search)
@@ -134,7 +140,9 @@ async def _reasons(
         ask_each(keys, lambda key: ("XDLQ", "SCAN", key, group, 0, "COUNT", 1))
     )
     latest = read_rows(Letter, {key: rows for key, (_, _, rows) in scans.items()})
-    # The total alone would miss equal numbers of additions and removals.
+
+    # The cache key has the newest dead letters' times: the total alone would miss equal
+    # numbers of additions and removals.
     newest_ms = [letter.dead_at for letter in latest]
     others = replace(filter_, pattern=None, text=None, task=None)
     query = link_values(visit) | dict.fromkeys(("pattern", "text", "task"))
@@ -142,11 +150,13 @@ async def _reasons(
     cached = visit.session.cache.use(name)
     if isinstance(cached, Reasons) and not query["age"]:
         return cached
+
     try:
         async with asyncio.timeout(COUNT_S):
             rows = await run(count_letters(keys, group, *others.options()), COUNT_S + 1)
     except TimeoutError:
         return Reasons((), is_whole=False, timed_out=True)
+
     reasons = Reasons(rows, len(rows) < REASONS_MAX)
     if not query["age"]:
         visit.session.cache.keep(name, reasons)

@@ -22,7 +22,7 @@ class Listing:
     template: str
     state: str  # Empty for a search of all states.
     context: Mapping[str, object]
-    # The text, the task and the key, which the tabs keep.
+    # The filters (text, task and key) that the links to other tabs keep.
     kept: Mapping[str, Value | None] = field(default_factory=dict)
     is_busy: bool = False  # A search or a count goes on with the next request.
 

@@ -35,13 +35,16 @@ async def read_panels(visit: Visit, queue: QueueView, skip: int) -> Mapping[str,
     run, stream = visit.session.server.run, queue.found.queue
     panels: dict[str, Any] = {
         "timetable": await run(read_schedules(stream, with_jobs=False)),
-        # In a task queue that entry holds no other back.
+        # A task queue gets no note on its oldest needed entry, as that holds no other
+        # entry back.
         "held_by": "" if queue.found.is_of_tasks else held_by(stream),
         "stream_settings": stream_settings(stream),
         **dict.fromkeys(("workers", "oldest", "settings", "lease_advice", "groups")),
     }
+
     with suppress(ReplyError):
         panels["groups"] = await _unlisted_groups(visit, queue)
+
     if queue.described:
         panels["settings"] = setting_rows(queue.described, with_retries=True)
         panels["lease_advice"] = advise_leases(queue.described, queue.now)
@@ -56,6 +59,7 @@ def _workers(queue: QueueView, skip: int, chosen: bytes) -> RoundTrips[dict[str,
     keys, group = list(queue.described), queue.group
     workers = yield from list_workers(keys, group, skip, ROWS + 1)
     claims = (yield from list_claims(keys, group, chosen, _CLAIMS)) if chosen else ()
+
     return {
         "rows": workers[:ROWS],
         "jobs": (yield from _longest_jobs(workers[:ROWS], group)),

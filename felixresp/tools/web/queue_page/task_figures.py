@@ -35,7 +35,7 @@ class TaskFigures:
     run: Percentiles = Percentiles(None, None)  # noqa: RUF009  # It is immutable.
     failing: Sequence[TaskRow] = ()
     failed_by_minute: Mapping[int, int] = field(default_factory=dict)  # By Unix minute.
-    failed_rate: float = 0  # A minute.
+    failed_rate: float = 0  # Failed attempts per minute.
 
     def failed(self, until_ms: int) -> Sequence[int]:
         """Return the failed attempts in each minute of the hour that ends then."""
@@ -46,11 +46,13 @@ class TaskFigures:
 async def read_task_figures(
     visit: Visit, queue: QueueView, *, may_reuse: bool
 ) -> TaskFigures:
-    """Do without the figures that the server or the user lacks."""
+    """Read the queue's task figures, without those that the server or the user
+    lacks."""
     name = f"task figures {queue.values}"
     figures = visit.session.cache.use(name) if may_reuse else None
     if isinstance(figures, TaskFigures) and seconds() < figures.read_s + REUSED_S:
         return figures
+
     keys = queue.keys if queue.counts.get(SUCCEEDED) else ()
     since = max(await visit.session.server.run(oldest_records(keys)), default=0)
     figures = TaskFigures(seconds(), since)
@@ -58,6 +60,7 @@ async def read_task_figures(
         reply = await visit.ask(*tasks_request(queue.key))
         # Thousands of tasks take a second to read, which must not hold up other pages.
         figures = await to_thread(_sum_up_tasks, reply, queue.group, since)
+
     visit.session.cache.keep(name, figures)
     return figures
 
@@ -68,6 +71,7 @@ def _sum_up_tasks(reply: Any, group: bytes, history_since: int) -> TaskFigures:
     failed = Counter[int]()
     for row in rows:
         failed.update(row.failed_by_minute)
+
     minute, elapsed_ms = divmod(tasks.now, MINUTE_MS)
     return TaskFigures(
         seconds(),

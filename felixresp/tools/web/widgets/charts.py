@@ -12,7 +12,8 @@ from felixresp.text.formatting import number
 
 _STEPS = 2, 4, 6, 8, 10  # A scale ends at one of these times a power of ten.
 _STEP, _BAR = 10, 7  # The width of a minute, and of its bar.
-_HEIGHT, _GAP = 200, 4  # Above the axis, and between it and the failures.
+# The height above the axis, and the gap between the axis and the failures' bars.
+_HEIGHT, _GAP = 200, 4
 _SPARK_HEIGHT = 40
 _BAR_MIN = 2  # So that one job among millions can be seen.
 _MINUTES_MIN = 10  # The shortest time that a chart spans.
@@ -36,7 +37,7 @@ class Plot(NamedTuple):
 
 class Spark(NamedTuple):
     width: int
-    finished: str  # An area.
+    finished: str  # The SVG path of a filled area.
     added: str
     summary: str
 
@@ -49,13 +50,16 @@ def plot(
 ) -> Plot:
     count = bars_shown(added, finished, failed)
     added, finished, failed = added[-count:], finished[-count:], failed[-count:]
+
     # All are on one scale, and the failures have half the height.
     top = round_up(max((*added, *finished, *(2 * one for one in failed)), default=0))
     heights, depths = (_scaled(each, top, _HEIGHT) for each in (finished, failed))
+
     lines = {0: top, _HEIGHT // 2: top // 2, _HEIGHT: 0}
     if depths:
         lines[_HEIGHT + _GAP + _HEIGHT // 2] = top // 2
     height, quarter_ms = max(lines), count * MINUTE_MS // 4
+
     return Plot(
         width=count * _STEP,
         height=height,
@@ -111,7 +115,8 @@ def _bar(x: int, base: int, size: int, width: int = _BAR) -> str:
 
 
 def _line(values: Sequence[int], top: int, height: int) -> str:
-    """Begin with the first job: before it, the server may not have counted at all."""
+    """Return the SVG path of a line. It begins with the first job: before that, the
+    server may not have counted at all."""
     points = [
         f"{at * _STEP + _BAR // 2} {height - height * value // top}"
         for at, value in dropwhile(lambda pair: not pair[1], enumerate(values))

@@ -14,7 +14,7 @@ from felixresp.tools.queries.details import Description, EntryStory, Letter
 from felixresp.tools.queries.steps import Child, Steps
 from felixresp.tools.web.widgets.timeline import Row
 
-_ROW_COLUMNS = 100  # Of an error, that a row shows even on a phone.
+_ROW_COLUMNS = 100  # The columns of an error that a row shows even on a phone.
 
 
 class Error(NamedTuple):
@@ -23,11 +23,11 @@ class Error(NamedTuple):
 
 
 class Answer(NamedTuple):
-    label: str  # Of the state.
+    label: str  # The label of the job's state.
     headline: str
     text: str
     error: Error
-    child: Child | None  # One that is dead or retrying.
+    child: Child | None  # A child that is dead or retrying.
 
 
 def job_answer(
@@ -45,14 +45,17 @@ def job_answer(
         trimmed, letter, attempts_max, now, group.blocked_by, has_tickets=has_tickets
     )
     headline = _headline(label, story, letter, group, steps, now)
+
     if letter and letter.redriven:
         text += f" It was redriven {counted(letter.redriven, 'time')} before."
     elif deliveries(story)[0]:
         text += " It was a dead letter before, and was redriven."
+
     children = steps.join.children if steps.join else ()
     failing = (one for one in children if one.job.state in ("dead", "retrying"))
     if child := next(failing, None):
         text += f" Child {number(child.position + 1)} is {child.job.state}."
+
     return Answer(label, headline, text, _error(reason), child)
 
 
@@ -90,6 +93,7 @@ def _headline(
         return f"Dead after {counted(story.attempts, 'attempt')}{since}"
     if label == "Waiting" and "paused" in group.blocked_by:
         return "Waiting, because the queue is paused"
+
     return {
         "Scheduled": f"Due {when}",
         "Waiting": "Waiting to be delivered",

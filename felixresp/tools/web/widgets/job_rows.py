@@ -14,7 +14,8 @@ from felixresp.tools.display.task_calls import call_parts
 from felixresp.tools.queries.jobs import SUCCEEDED, Fields, Job
 
 _COLUMNS = 400
-_VISIBLE_COLUMNS = 30  # Of a line that the browser cuts, even on a phone.
+# The browser cuts long lines, but shows this many columns even on a phone.
+_VISIBLE_COLUMNS = 30
 
 
 class Call(NamedTuple):

@@ -10,7 +10,9 @@ from felixresp.tools.queries.reports.task_stats import TaskRow, by_period
 from felixresp.tools.web.widgets.charts import bars_shown, round_up
 
 _BAR_MIN = 2  # Percent of the height, so that one job among millions can be seen.
-_SIDES_RATIO_MAX = 3  # Leaves room for the labels on both sides of the axis.
+# Limits how much taller one side of the axis is than the other, so that both have room
+# for their labels.
+_SIDES_RATIO_MAX = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,13 +46,16 @@ def run_times(row: TaskRow, now: int) -> Bars:
 def _bars(above: Sequence[int], below: Sequence[int], now: int, minutes: int) -> Bars:
     count = bars_shown(above, below, minutes=minutes)
     above, below = above[-count:], below[-count:]
+
     top, bottom = round_up(max(above)), 0
     if any(below):
         least = max(top, *below) // _SIDES_RATIO_MAX
         top, bottom = round_up(max(top, least)), round_up(max(*below, least))
+
     scale = 100 / (top + bottom)
     axis = round(top * scale)
     ups, downs = _heights(above, scale), _heights(below, scale)
+
     step_ms = minutes * MINUTE_MS
     end_ms, span_ms = (now // step_ms + 1) * step_ms, count * step_ms
     return Bars(

@@ -6,9 +6,10 @@ from typing import NamedTuple
 
 from felixresp.text.formatting import timestamp
 
-_WIDTH_MIN = 0.5  # Of a bar, so that a moment can be seen.
+_WIDTH_MIN = 0.5  # The least width of a bar, so that a moment can be seen.
 _TICKS_MAX = 5
-_TICKS_FROM, _TICKS_TO = 7, 86  # Beyond, a label would leave the axis or meet "now".
+# Outside this range, a tick's label would leave the axis or overlap the label "now".
+_TICKS_FROM, _TICKS_TO = 7, 86
 _MINUTE_MS, _HOUR_MS, _DAY_MS = 60_000, 3_600_000, 86_400_000
 _INTERVALS_MS = (
     *(unit * n for unit in (1000, _MINUTE_MS) for n in (1, 2, 5, 10, 15, 30)),

@@ -17,8 +17,11 @@ from felixresp.tools.queries.jobs import SUCCEEDED, Job
 from felixresp.tools.queries.steps import Child, Step, Steps
 from felixresp.tools.web.widgets.time_axis import TimeAxis
 
-_DELIVERIES_KEPT = 16  # By the server, besides the one that is running.
-_AT_ONCE_MS = 1000  # A later death was not the last attempt's doing.
+# The deliveries that the server keeps, besides the one that is running.
+_DELIVERIES_KEPT = 16
+# A job that died this long or longer after its last attempt ended did not die of that
+# attempt.
+_AT_ONCE_MS = 1000
 _WAITED = "Waited for a worker"
 # The states of XEXPLAIN that the pages call by another name.
 _STATES = {
@@ -41,7 +44,7 @@ class Bar(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    state: str  # Gives the sign.
+    state: str  # Decides the row's colour and icon.
     title: str
     began: int = 0  # 0 if unknown.
     lasted: int | None = None
@@ -84,17 +87,20 @@ def job_timeline(
     children: Mapping[int, EntryStory],
     now: int,
 ) -> Timeline:
-    """``children`` has the stories of some children, by their positions."""
+    """Build a job's timeline. ``children`` has the stories of some children, by their
+    positions."""
     timeline = _own_timeline(story, letter, steps.latest, now)
     suspensions = (one for one in story.history if one.ended == "suspend")
     if any(one.began != story.first_delivered for one in suspensions):
         timeline.notes.append(
             "Of the runs that ended suspended, only the last is kept."
         )
+
     heading = "Steps, each until the next began"
     if steps.count > len(steps.latest):
         heading += f": the last {len(steps.latest)} of {number(steps.count)}"
     rows = timeline.parts[heading] = []
+
     for step, following in zip_longest(steps.latest, steps.latest[1:]):
         rows.append(_step_row(step, following, state_of(story), timeline.ended))
         if steps.join and steps.join.step == step.name:
@@ -109,13 +115,14 @@ def job_timeline(
 
 
 def record_timeline(job: Job, now: int) -> Timeline:
-    """A record has only the times of the first delivery since a redrive, and of the
-    success."""
+    """Build a succeeded job's timeline. Its record has only the times of the first
+    delivery since a redrive, and of the success."""
     timeline = Timeline(job.since, is_over=True)
     text = job.field(b"delivered")[:20]
     delivered = int(text) if text.isdigit() else 0
     if not 0 < delivered <= job.since:
         return timeline
+
     rows = timeline.parts[""] = []
     title = "First delivery to success"
     if job.field(b"redriven"):
@@ -125,6 +132,7 @@ def record_timeline(job: Job, now: int) -> Timeline:
         # A record of 0.7.0 does not tell if the job was a dead letter in that time.
         wait = Bar(enqueued, delivered, "waiting", is_wait=True)
         rows.append(_row("Until this delivery", wait))
+
     has_waits = job.attempts > 1 or job.field(b"steps")
     row = _row(title, Bar(delivered, job.since, SUCCEEDED))
     rows.append(replace(row, aside="with its waits" if has_waits else ""))
@@ -144,10 +152,12 @@ def _own_timeline(
     ends = [one.began + one.lasted for one in story.history]
     died = letter.dead_at if letter else max(ends, default=now)
     timeline = Timeline(died if is_dead else max([now, *ends]), is_over=is_dead)
+
     numbers = attempt_numbers(since, story.attempts)
     rows = _delivery_rows(since, numbers, steps)
     if rows:
         rows[-1] = _with_death_or_wait(rows[-1], story, timeline.ended)
+
     missing = story.attempts - sum(map(bool, numbers))
     is_full = sum(one.ended != "standing" for one in story.history) >= _DELIVERIES_KEPT
     if is_full:
@@ -155,6 +165,7 @@ def _own_timeline(
     if missing:
         which = f"Attempts 1 to {missing} are" if missing > 1 else "Attempt 1 is"
         timeline.notes.append(f"{which} not shown.")
+
     first = [] if is_full else _first_wait(story, letter, timeline.ended, now)
     if earlier:
         before = _delivery_rows(earlier, [0] * len(earlier), steps)
@@ -185,11 +196,13 @@ def _first_wait(
     earlier, _ = deliveries(story)
     if not enqueued or story.state in ("finished", "absent"):
         return []
+
     if story.state in ("scheduled", "new"):
         title = (
             "Waits for a worker" if story.state == "new" else "Waits until it is due"
         )
         return [_row(title, Bar(enqueued, now, state_of(story), is_wait=True))]
+
     if earlier:
         # The first run is not kept if it ended suspended, and a later one did too.
         is_known = all(one.ended != "suspend" for one in story.history)
@@ -198,6 +211,7 @@ def _first_wait(
         delivered = 0
     else:
         delivered = story.first_delivered or (ended if letter else 0)
+
     bar = Bar(enqueued, delivered, "waiting", is_wait=True)
     return [_row(_WAITED, bar)] if delivered else []
 
@@ -210,11 +224,14 @@ def _delivery_rows(
         state, ended = _ENDS.get(one.ended, "retrying"), one.began + one.lasted
         bars = [Bar(one.began, ended, "running" if one.ended in _ENDS else state)]
         aside = printable(one.consumer)
-        # A step in between was begun by a run that is no longer kept.
+
+        # Draw the gap until the next run as a wait, unless a step began in it: that was
+        # done by a run which is no longer kept.
         until = following.began if following else ended
         if until > ended and not any(ended < step.at < until for step in steps):
             bars.append(Bar(ended, until, state, is_wait=True))
             aside += f", next after {span_text(until - ended)}"
+
         title = "Earlier attempt" if one.ended not in _ENDS else "Run"
         title = f"Attempt {count}" if count else title
         outcome = attempt_end(one)
@@ -225,7 +242,8 @@ def _delivery_rows(
 
 
 def _step_row(step: Step, following: Step | None, job_state: str, ended: int) -> Row:
-    """A step has no time for its end, so the last has no length once it has ended."""
+    """Build a step's row. Its end is not stored, so it lasts until the next step
+    begins, and the last one has no length once it has ended."""
     is_wait = step.kind != "step"
     if step.has_ended or step.error is not None:
         state, word = (SUCCEEDED, "done") if step.error is None else ("dead", "failed")
@@ -233,6 +251,7 @@ def _step_row(step: Step, following: Step | None, job_state: str, ended: int) ->
     else:
         state, word, until = job_state, "not ended", ended
         is_wait |= job_state != "running"
+
     return Row(
         state,
         printable(step.name),
