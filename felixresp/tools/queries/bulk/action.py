@@ -85,7 +85,7 @@ class Action:
                 if state == "dead":
                     yield self._guarded(key, self._change_dead(key, ids))
                 else:
-                    yield self._guarded(key, self._change_pending(key, state, ids))
+                    yield self._guarded(key, self._change_unfinished(key, state, ids))
         yield from self._unlisted_steps()
 
         # Without an error or a stop, the jobs that are left over no longer matched.
@@ -157,7 +157,7 @@ class Action:
         selection.unlisted[key] = remaining - done if done == limit else 0
         self._count_reply(done, done)
 
-    def _change_pending(
+    def _change_unfinished(
         self, key: bytes, state: str, ids: list[bytes]
     ) -> RoundTrips[None]:
         """Change as many of the IDs as the server takes in one call, and remove those
