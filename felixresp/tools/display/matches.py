@@ -18,7 +18,7 @@ HOW_STORED = (
 )
 _BEFORE, _AFTER = 12, 30  # Bytes around the text.
 _NAME_COLUMNS = 30
-# Those that cannot begin a UTF-8 character.
+# The bytes that cannot begin a UTF-8 character.
 _CONTINUATION_BYTES = bytes(range(0x80, 0xC0))
 
 

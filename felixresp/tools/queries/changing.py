@@ -48,7 +48,8 @@ class JobChange:
         self.running_children: list[Place] = []
         # Jobs whose workers were asked to end their code.
         self.killing: list[Place] = []
-        # For each refused kill: the server's error, or "" if the worker cannot kill.
+        # For each refused kill: the server's error, or "" if the job is not
+        # "cancelling", as when its worker cannot kill.
         self.kill_refusals: list[str] = []
         self._user = user or "default"
 
@@ -90,6 +91,7 @@ class JobChange:
     def _kill(self) -> RoundTrips[None]:
         """Cancel the job, and ask for the end of its code and of its children's."""
         job = self.job
+        # Cancel first: XJOB KILL ignores a job that is not in the state "cancelling".
         if job.state == "cancelling":
             self.id = job.id
         else:
@@ -129,7 +131,8 @@ class JobChange:
     def _give_up(self) -> RoundTrips[None]:
         job = self.job
         reason = f"given up by {self._user}"
-        if job.state == "cancelling":  # A nack would free its key while its code runs.
+        # A nack would free a cancelling job's ordering key while its code still runs.
+        if job.state == "cancelling":
             return
         # Keep the reason of the last failure, as XJOB DEADLETTER does.
         if job.state == "retrying" and job.reason:

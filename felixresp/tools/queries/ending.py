@@ -26,7 +26,8 @@ from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 _NO_ROOM = "the server is near maxmemory or out of disk space"
 _REPORTS_MAX = 100  # Reports to parents in one transaction.
-# About this many parents are woken. Others see the cancel when they next check.
+# At most about this many parents of cancelled jobs are woken. The others see the cancel
+# when they next check their children.
 _WAKES_MAX = 2000
 _STREAM = attrgetter("parent.stream")
 

@@ -56,7 +56,8 @@ async def _serve(application: Application, listen: str, port: int, root: str) ->
 
         stopped = asyncio.Event()
         for number in (signal.SIGINT, signal.SIGTERM):
-            with suppress(NotImplementedError):  # On Windows a signal just ends it.
+            # On Windows, asyncio has no signal handlers: a signal ends the process.
+            with suppress(NotImplementedError):
                 asyncio.get_running_loop().add_signal_handler(number, stopped.set)
         await stopped.wait()
     finally:

@@ -58,8 +58,8 @@ class _DeadJob(NamedTuple):
     def restart_commands(self) -> Iterator[Command]:
         hashes = self.hashes
         yield "XDLQ", "REDRIVE", self.stream, GROUP, self.entry_id
-        # Read the hashes before deleting them. If REDRIVE finds the job no longer dead,
-        # its steps would otherwise be lost: _restore_steps() writes them back.
+        # Read the hashes before deleting them, so that _restore_steps() can write them
+        # back if REDRIVE finds the job no longer dead. Else its steps would be lost.
         yield from (("HGETALL", key) for key in hashes)
         yield "DEL", *hashes, result_key(self.stream, self.job_id)
         # The token gives the new run's children new IDs. It is not set for a task
@@ -79,11 +79,8 @@ class Restart:
     def __init__(self) -> None:
         self.busy = 0  # Jobs that stay dead: a child's code is still running.
         self._busy: set[Place] = set()
-        self._cancelled_children: dict[
-            Place, int
-            # For each job whose children have all ended, the hash() of that set of
-            # children.
-        ] = {}
+        # For each job whose children have all ended, the hash() of the set of children.
+        self._cancelled_children: dict[Place, int] = {}
 
     def prepare(self, key: bytes, ids: Sequence[bytes]) -> RoundTrips[None]:
         """Cancel or discard the children of the dead letters among these entries."""

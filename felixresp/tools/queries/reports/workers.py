@@ -29,7 +29,7 @@ class RunningJob:
     since: int = 0
     fields: Fields = ()
     allowed: Sequence[str] = ()
-    state: str = "running"  # Or cancelling.
+    state: str = "running"  # "running" or "cancelling".
 
 
 @dataclass(frozen=True, slots=True)

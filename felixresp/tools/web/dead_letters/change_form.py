@@ -61,8 +61,8 @@ class ChangeForm:
             text = "A filter is empty or not valid. Select the dead letters again."
             return Message(400, _UNCHANGED, text)
 
-        # For named jobs, tolerate a refused XOVERVIEW: they can be changed while
-        # another shard is down.
+        # An older router refuses XOVERVIEW while a shard is down. Tolerate that for
+        # named jobs, so that those on other shards can still be changed.
         queue = await (visit.queue(ReplyError) if named else letter_group(visit))
         if named and "group" not in visit.values and len(queue.group_names) > 1:
             return Message(400, _UNCHANGED, "The queue has several groups: name one.")

@@ -11,8 +11,8 @@ from felixresp.tools.web.links import Value
 from felixresp.tools.web.queue_view import QueueView
 from felixresp.tools.web.visit import Visit
 
-# A page counts up to COUNTED_MAX jobs by task and reason. Of more it counts a sample,
-# unless it is asked for all, so that its time does not grow with the queue.
+# A page counts up to COUNTED_MAX jobs by task and reason. With more jobs it counts only
+# a sample, unless the user asks for all, so that a long queue does not slow it down.
 COUNTED_MAX = 20_000
 _REASONS = 10
 

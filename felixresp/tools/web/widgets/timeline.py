@@ -17,7 +17,7 @@ from felixresp.tools.queries.jobs import SUCCEEDED, Job
 from felixresp.tools.queries.steps import Child, Step, Steps
 from felixresp.tools.web.widgets.time_axis import TimeAxis
 
-# The deliveries that the server keeps, besides the one that is running.
+# How many of a job's deliveries the server keeps, besides the one that is running.
 _DELIVERIES_KEPT = 16
 # A job that died this long or longer after its last attempt ended did not die of that
 # attempt.
@@ -31,7 +31,7 @@ _STATES = {
     "reserved": "running",
     "delayed": "retrying",
 }
-# A delivery's state by its end, unless that is a failure.
+# The state to draw a delivery in, by its outcome. Any other outcome is a failure.
 _ENDS = {"standing": "running", "suspend": "suspended", "silent": "waiting"}
 
 
@@ -60,7 +60,7 @@ class Timeline:
     ended: int
     is_over: bool  # It ends with the job's death or success, and not now.
     parts: dict[str, list[Row]] = field(default_factory=dict)  # By their headings.
-    notes: list[str] = field(default_factory=list)  # What it leaves out.
+    notes: list[str] = field(default_factory=list)  # What the timeline leaves out.
 
     @property
     def rows(self) -> list[Row]:
