@@ -46,7 +46,7 @@ def fill_store(
     if missing := reader.inventory.missing():
         store.close()
         store.open(keyspace := Keyspace(settings))
-        _drop(keyspace, missing)
+        _drop_missing(keyspace, missing)
         keyspace.take()  # The checkpoint stores them.
         checkpoint(store)
     return missing
@@ -70,7 +70,7 @@ def checkpoint(store: CheckpointedStore) -> None:
         raise StoreError(store.write_error())
 
 
-def _drop(keyspace: Keyspace, missing: Iterable[MissingPayload]) -> None:
+def _drop_missing(keyspace: Keyspace, missing: Iterable[MissingPayload]) -> None:
     """Remove the entries, as a server does when it cannot read them."""
     by_key: defaultdict[tuple[int, bytes], set[int]] = defaultdict(set)
     for each in missing:

@@ -38,9 +38,9 @@ from felixresp.system.base_loop import drop_tracebacks
 from felixresp.system.out_of_memory import describe_error
 
 _SLICE = 400  # Records per slice: about a millisecond of work.
-_DROPPED = 4000  # Dropped values handled in the same time.
+_DROPPED_PER_SLICE = 4000  # Dropped values handled in the same time.
 _RECORD_BYTES = 512  # Packing so much of a collection counts as one record.
-_SLICES = 10  # Slices read at once when the checkpoint is behind.
+_CATCH_UP_SLICES = 10  # Slices read at once when the checkpoint is behind.
 _AHEAD = 64  # Slices that may wait for the writer.
 _PAUSE_S = 0.001
 _WAIT_S = 0.005  # The writer's wait for a slice.
@@ -119,7 +119,7 @@ class Checkpoint:
         self._thread: Thread | None = None
         self._dropped_values = keyspace.ledger.begin_snapshot()
         self._slice.append(keyspace.scripts.snapshot())
-        self._with_parts = [*self._slice]  # Those that must learn of the outcome.
+        self._awaiting_outcome = [*self._slice]  # Those that must learn of the outcome.
         # The keys of all but streams, by database: enough to mark them dirty again.
         self._keys: defaultdict[int, list[bytes]] = defaultdict(list)
         self._dropped = [*dropped]  # (number, has parts)
@@ -153,29 +153,29 @@ class Checkpoint:
         if self._dropped_values:
             self._note_dropped()
             return
-        left, complete = _SLICE, False
-        while left > 0 and not complete:
+        budget, complete = _SLICE, False
+        while budget > 0 and not complete:
             if self._unread:
-                read = self._unread[-1].read_some(left)
-                if read < left:
+                read = self._unread[-1].read_some(budget)
+                if read < budget:
                     self._unread.pop()
-                left -= read
+                budget -= read
             elif (value := self._keyspace.ledger.next_snapshot()) is not None:
-                left -= self._add(value)
+                budget -= self._add(value)
             else:
                 complete = True
-        whole, self._slice = self._slice, []
+        ready, self._slice = self._slice, []
         if self._unread:
-            self._slice.append(whole.pop())
-        if whole:
-            self._slices.append(whole)
+            self._slice.append(ready.pop())
+        if ready:
+            self._slices.append(ready)
         self._complete = complete  # Last, as the writer ends when it sees this.
 
     def _add(self, value: StreamSnapshot | CollectionSnapshot | String) -> int:
         """Add a value to the slice; return as how many records it counts."""
         self._slice.append(value)
         if type(value) not in (String, CollectionSnapshot):
-            self._with_parts.append(value)
+            self._awaiting_outcome.append(value)
         if isinstance(value, StreamSnapshot):
             self._load_pinned(value.stream, value.dropped_nodes)
             self._unread += [g.rest for g in value.groups if g.rest is not None]
@@ -195,7 +195,7 @@ class Checkpoint:
             while self._slices:
                 yield from self._slices.popleft()
 
-    def _values_of_loop(self) -> Iterator[ValueSnapshot]:
+    def _values_from_event_loop(self) -> Iterator[ValueSnapshot]:
         """Yield the values as the event loop reads them."""
         idle = Event()
         while not self._complete or self._slices:
@@ -213,7 +213,7 @@ class Checkpoint:
 
     def _note_dropped(self) -> None:
         """Record a slice of the dropped values, and release the references to them."""
-        for _ in range(min(_DROPPED, len(self._dropped_values))):
+        for _ in range(min(_DROPPED_PER_SLICE, len(self._dropped_values))):
             value = self._dropped_values.pop()
             self._dropped.append((value.number, value.has_parts()))
             if isinstance(value, Stream):
@@ -223,7 +223,7 @@ class Checkpoint:
 
     def start(self) -> None:
         """Start the thread that writes the snapshot, once ``read_slice`` is True."""
-        values = self._values_of_loop()
+        values = self._values_from_event_loop()
         self._thread = Thread(
             target=self._write, args=(values,), name="checkpoint", daemon=True
         )
@@ -239,7 +239,7 @@ class Checkpoint:
         ``seconds``.
         """
         self._hurry.set()
-        if any(self.read_slice() for _ in range(_SLICES)):
+        if any(self.read_slice() for _ in range(_CATCH_UP_SLICES)):
             self._wait_for_writer(seconds)
 
     def finish(self) -> None:
@@ -260,7 +260,7 @@ class Checkpoint:
     def free_nodes(self) -> None:
         """After a successful write, make the stored nodes evictable."""
         stored: list[Node] = []
-        for value in self._with_parts:
+        for value in self._awaiting_outcome:
             if isinstance(value, (CollectionSnapshot, PopsSnapshot)):
                 value.stored()
             elif isinstance(value, StreamSnapshot) and self._exists(value.stream):
@@ -284,7 +284,7 @@ class Checkpoint:
         """
         deque(self.values(), maxlen=0)
         ledger = self._keyspace.ledger
-        for value in self._with_parts:
+        for value in self._awaiting_outcome:
             if isinstance(value, ScriptsSnapshot):
                 self._keyspace.scripts.restore_unstored(value)
             elif isinstance(value, CollectionSnapshot):

@@ -25,13 +25,13 @@ _RETRY_MS: Final = 1000  # Delay before a failed checkpoint is retried.
 _POLL_MS: Final = 1000  # How often to check whether a checkpoint is due.
 _WRITING_MS: Final = 5  # How often to check whether the writer thread has finished.
 _THROTTLE_S: Final = 0.02  # Throttle: a commit's wait for a late checkpoint.
-# Writes are refused once a checkpoint is late for _PATIENCE_MS and the journal exceeds
+# Writes are refused once a checkpoint is late for _LATE_MS_MAX and the journal exceeds
 # _FAR_BEHIND times its limit.
-_PATIENCE_MS: Final = 2000
+_LATE_MS_MAX: Final = 2000
 _FAR_BEHIND: Final = 2
 # Each multiple of this many dirty keys defers a checkpoint by checkpoint-bytes.
 _MANY_KEYS: Final = 4096
-_MOST_KEYS: Final = (LATER_MAX - 1) * _MANY_KEYS
+_DIRTY_KEYS_MAX: Final = (LATER_MAX - 1) * _MANY_KEYS
 
 # Compactions of delta logs advance by this much for each checkpoint, in such slices.
 _COMPACTED_BYTES: Final = 4 * 1024 * 1024
@@ -125,7 +125,9 @@ class Checkpointer:
         self._due_ms: int | None = None
         self._retry_ms: int | None = None
         self._just_failed = False  # Since the last step, whose time may be long past.
-        self._late_ms: int | None = None  # When the running checkpoint became late.
+        self._late_since_ms: int | None = (
+            None  # When the running checkpoint became late.
+        )
         self._requested = False  # Another checkpoint is to follow the running one.
         # Carried over from a failed one.
         self._dropped: Sequence[tuple[int, bool]] = ()
@@ -215,7 +217,7 @@ class Checkpointer:
         deferred, or it would cost more than the commands since the last one.
         """
         limits = self._limits
-        changed = min(len(self._keyspace.ledger.unsaved), _MOST_KEYS)
+        changed = min(len(self._keyspace.ledger.unsaved), _DIRTY_KEYS_MAX)
         limit_bytes = limits.checkpoint_bytes * (_MANY_KEYS + changed) // _MANY_KEYS
         return min(limit_bytes, limits.journal_max_bytes // 2)
 
@@ -230,7 +232,7 @@ class Checkpointer:
         self._floor_bytes = min(limits.checkpoint_bytes, limits.journal_max_bytes // 2)
         checkpoint = self._checkpoint
         if checkpoint is None:
-            return self._wait(now_ms, all_submitted=all_submitted)
+            return self._start_if_due(now_ms, all_submitted=all_submitted)
         statistics = self._statistics
         if statistics.checkpoint_began_ms < 0:
             statistics.checkpoint_began_ms = now_ms
@@ -246,11 +248,11 @@ class Checkpointer:
             checkpoint.start()
         elif not checkpoint.running:
             statistics.checkpoint_took_ms = now_ms - statistics.checkpoint_began_ms
-            self._end()
+            self._end_checkpoint()
             return 0
         return _WRITING_MS
 
-    def _wait(self, now_ms: int, *, all_submitted: bool) -> int | None:
+    def _start_if_due(self, now_ms: int, *, all_submitted: bool) -> int | None:
         """While no checkpoint is running, start one if it is due."""
         low_on_space = self._journal.low_on_space
         # A compaction is how a large collection frees the space of deleted members.
@@ -291,8 +293,8 @@ class Checkpointer:
             and self.tail_bytes > self._limits.journal_max_bytes
             and not self.failing
         ):
-            if self._late_ms is None:
-                self._late_ms = self._now_ms
+            if self._late_since_ms is None:
+                self._late_since_ms = self._now_ms
             checkpoint.throttle(_THROTTLE_S)
             self.advance(self._now_ms, all_submitted=True)
 
@@ -300,8 +302,8 @@ class Checkpointer:
     def far_behind(self) -> bool:
         """Whether throttling has failed to let the checkpoint catch up."""
         return (
-            self._late_ms is not None
-            and self._now_ms - self._late_ms > _PATIENCE_MS
+            self._late_since_ms is not None
+            and self._now_ms - self._late_since_ms > _LATE_MS_MAX
             and self.tail_bytes > _FAR_BEHIND * self._limits.journal_max_bytes
         )
 
@@ -345,14 +347,14 @@ class Checkpointer:
         if self._checkpoint is not None:
             with may_block():
                 self._checkpoint.finish()
-            self._end()
+            self._end_checkpoint()
 
     def cancel(self) -> None:
         """The keyspace is given up, and with it the running checkpoint."""
         if self._checkpoint is not None:
             self._checkpoint.cancel()
 
-    def _end(self) -> None:
+    def _end_checkpoint(self) -> None:
         checkpoint = self._checkpoint
         assert checkpoint is not None
         if checkpoint.failure is not None:
@@ -364,10 +366,10 @@ class Checkpointer:
         if on_end is not None:
             on_end(checkpoint.state if checkpoint.failure is None else None)
         if checkpoint.failure is not None:
-            self._fail(checkpoint.failure)
+            self._schedule_retry(checkpoint.failure)
             return
         self._forget_failures()
-        self._late_ms = None
+        self._late_since_ms = None
         self._statistics.checkpoints += 1
         self._garbage_left = checkpoint.garbage_left
         self._stored_bytes = self._snapshot_bytes
@@ -375,7 +377,7 @@ class Checkpointer:
         self._journal.forget(checkpoint.state)
         self._journal.recheck_space()
 
-    def _fail(self, failure: WriteFailed) -> None:
+    def _schedule_retry(self, failure: WriteFailed) -> None:
         """Schedule a retry. Record the failure, unless the retry has more space."""
         self._requested = True
         with suppress(StoreError):  # If so, the retry fails too and reports why.

@@ -238,7 +238,7 @@ def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
     for group in groups:
         key = records.group_key(group.stream.number, group.number)
         rows = reader.prefetch(_EVICTED_TABLES, key)
-        _require_whole(rows, group)
+        _require_all_records(rows, group)
         try:
             _fill_groups(rows, {key: group}, key, -group.ledger.wall_ahead_ms)
             mark_resident(group)
@@ -247,12 +247,12 @@ def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
             raise records.damaged(rows.place, rows.key) from exc
 
 
-def _require_whole(reader: Reader, group: Group) -> None:
+def _require_all_records(reader: Reader, group: Group) -> None:
     """Raise Corrupt unless an evicted group has all the records that it left."""
     if (counts := group.evicted_counts) is None:
         return
-    left = counts.consumers, counts.owed, counts.letters
-    for name, expected in zip(_EVICTED_TABLES, left, strict=True):
+    at_eviction = counts.consumers, counts.owed, counts.letters
+    for name, expected in zip(_EVICTED_TABLES, at_eviction, strict=True):
         if (found := sum(1 for _ in reader.rows(name))) < expected:
             msg = (
                 f"{reader.place} is damaged: a group has {found} of its {expected}"
@@ -383,11 +383,11 @@ def _fill_groups(
             letter, history = shift_letter(letter, by_ms), shift_history(history, by_ms)
             restore_letter(group, letter, history, listed=listed)
     # One group at a time, as records take more memory than the claims made of them.
-    without = dict(groups)
+    unrestored = dict(groups)
     for owner, rows in groupby(reader.rows("pending", prefix), lambda row: row[0][:16]):
-        if (group := without.pop(owner, None)) is not None:
+        if (group := unrestored.pop(owner, None)) is not None:
             restore_pending(group, _decode_pending(rows, by_ms))
-    for group in without.values():
+    for group in unrestored.values():
         restore_pending(group, {})
 
 
@@ -526,8 +526,10 @@ def _write_schedule(writer: Writer, own_key: bytes, schedule: ScheduleSnapshot) 
         _write_payload(writer, own_key + pack_id(node.first), node)
 
 
-def _write_producers(writer: Writer, of: Stream, producers: ProducersSnapshot) -> None:
-    stream, by_ms = of.number, of.ledger.wall_ahead_ms
+def _write_producers(
+    writer: Writer, owner: Stream, producers: ProducersSnapshot
+) -> None:
+    stream, by_ms = owner.number, owner.ledger.wall_ahead_ms
     data = records.encode_producers(producers.history)
     writer.put("producers", records.stream_key(stream), data)
     for dropped_number in _in_order(producers.dropped):

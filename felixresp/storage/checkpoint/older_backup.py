@@ -27,14 +27,14 @@ def keep_older(path: Path, missing: Sequence[MissingPayload]) -> Path | None:
         return None
     try:
         files = read_index(path) if path.is_dir() else [path]
-        before = [each for file in files for each in BackupFile(file).missing]
+        missing_before = [each for file in files for each in BackupFile(file).missing]
     except StoreError:  # There is none that could be restored.
         return None
-    if _identities(missing) <= _identities(before):
+    if _identities(missing) <= _identities(missing_before):
         return None
     name = str(path / _NAME) if path.is_dir() else f"{path}.{_NAME}"
     names = chain([name], (f"{name}-{number}" for number in count(2)))
-    kept = Path(next(each for each in names if not os.path.lexists(each)))
+    target = Path(next(each for each in names if not os.path.lexists(each)))
     unfinished = Path(f"{name}.unfinished")
     _remove(unfinished)
     try:
@@ -45,11 +45,11 @@ def keep_older(path: Path, missing: Sequence[MissingPayload]) -> Path | None:
             sync_directory(unfinished)
         else:
             _copy(path, unfinished)
-        unfinished.rename(kept)
+        unfinished.rename(target)
     finally:
         _remove(unfinished)
-    sync_directory(kept.absolute().parent)
-    return kept
+    sync_directory(target.absolute().parent)
+    return target
 
 
 def _identities(missing: Sequence[MissingPayload]) -> set[tuple[int, bytes, int]]:

@@ -91,11 +91,11 @@ def _write_group_created(c: GroupCreated) -> bytes:
 
 def _read_group_created(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     fields = _CREATED.unpack_from(data, at)
-    _, number, stream, head, read, passed, length = fields
+    _, number, stream, head, read, up_to_head, length = fields
     at += _CREATED.size
     group = Group(targets.stream(stream), number, data[at : at + length])
     targets.groups[number] = group
-    change = GroupCreated(group, unpack_id(head), _decode_read(read), passed)
+    change = GroupCreated(group, unpack_id(head), _decode_read(read), up_to_head)
     return change, at + length
 
 
@@ -116,14 +116,14 @@ def _write_moved(c: GroupMoved | Passed) -> bytes:
 
 
 def _read_group_moved(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, number, head, read, passed = _MOVED.unpack_from(data, at)
-    counts = unpack_id(head), _decode_read(read), passed
+    _, number, head, read, up_to_head = _MOVED.unpack_from(data, at)
+    counts = unpack_id(head), _decode_read(read), up_to_head
     return GroupMoved(targets.groups[number], *counts), at + _MOVED.size
 
 
 def _read_passed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, number, head, read, passed = _MOVED.unpack_from(data, at)
-    counts = unpack_id(head), _decode_read(read), passed
+    _, number, head, read, up_to_head = _MOVED.unpack_from(data, at)
+    counts = unpack_id(head), _decode_read(read), up_to_head
     return Passed(targets.groups[number], *counts), at + _MOVED.size
 
 
@@ -137,8 +137,8 @@ def _write_sought(c: Sought) -> bytes:
 
 
 def _read_sought(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, number, head, read, passed, now_ms = _SOUGHT.unpack_from(data, at)
-    counts = unpack_id(head), _decode_read(read), passed
+    _, number, head, read, up_to_head, now_ms = _SOUGHT.unpack_from(data, at)
+    counts = unpack_id(head), _decode_read(read), up_to_head
     return Sought(targets.groups[number], *counts, now_ms), at + _SOUGHT.size
 
 
@@ -181,9 +181,9 @@ def _write_read_ahead(c: ReadAhead) -> bytes:
 
 
 def _read_read_ahead(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, number, head, read, passed = _MOVED.unpack_from(data, at)
+    _, number, head, read, up_to_head = _MOVED.unpack_from(data, at)
     masks, end = _read_masks(data, at + _MOVED.size)
-    counts = unpack_id(head), _decode_read(read), passed
+    counts = unpack_id(head), _decode_read(read), up_to_head
     return ReadAhead(targets.groups[number], masks, *counts), end
 
 
@@ -291,14 +291,14 @@ def _pack_delivered(  # noqa: PLR0913, PLR0917 - the fields
     consumer: int,
     head: EntryID,
     read: int,
-    passed: int,
+    up_to_head: int,
     now_ms: int,
     deadline_ms: int,
     nonce: int,
     ids: list[EntryID],
     user: bytes,
 ) -> bytes:
-    numbers = read, passed, now_ms, deadline_ms, nonce, len(user), len(ids)
+    numbers = read, up_to_head, now_ms, deadline_ms, nonce, len(user), len(ids)
     fixed = _DELIVERED.pack(kind, group, consumer, pack_id(head), *numbers)
     return b"".join((fixed, pack_ids(ids), user))
 
@@ -327,12 +327,12 @@ def write_delivered(c: Delivered) -> bytes:
 
 def _read_delivered(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     fields = _DELIVERED.unpack_from(data, at)
-    _, number, consumer, head, read, passed, *claim, user, count = fields
+    _, number, consumer, head, read, up_to_head, *claim, user_len, count = fields
     ids, at = unpack_ids(data, at + _DELIVERED.size, count)
-    member = targets.member(number, consumer, data[at : at + user])
-    counts = unpack_id(head), _decode_read(read), passed
+    member = targets.member(number, consumer, data[at : at + user_len])
+    counts = unpack_id(head), _decode_read(read), up_to_head
     change = Delivered(targets.groups[number], member, ids, *counts, *claim)
-    return change, at + user
+    return change, at + user_len
 
 
 # Fields: id, attempts, deliveries and first ms.
@@ -382,12 +382,12 @@ def _write_claimed(c: Claimed) -> bytes:
 def _read_claimed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     fields = _CLAIMED.unpack_from(data, at)
     _, number, consumer, idle_since_ms, began_ms, deadline_ms, nonce, *lengths = fields
-    user, outcome, count = lengths
+    user_len, outcome_len, count = lengths
     tallies, at = _read_tallies(data, at + _CLAIMED.size, count)
-    (user_name, ended), at = read_texts(data, at, (user, outcome))
-    group, member = targets.groups[number], targets.member(number, consumer, user_name)
+    (user, outcome), at = read_texts(data, at, (user_len, outcome_len))
+    group, member = targets.groups[number], targets.member(number, consumer, user)
     times = idle_since_ms, began_ms, deadline_ms
-    return Claimed(group, member, tallies, *times, nonce, ended), at
+    return Claimed(group, member, tallies, *times, nonce, outcome), at
 
 
 # Fields: kind, group, handed, deadline and number of ids.
@@ -439,24 +439,22 @@ _UNTIL: Final = Struct("<16sq")  # Fields: id and unix ms.
 def _write_handed_back(c: HandedBack) -> bytes:
     lengths = len(c.outcome), len(c.reason), len(c.redeliver_at_ms), len(c.tallies)
     head = _HANDED_BACK.pack(c.KIND, c.target.number, c.now_ms, *lengths)
-    redeliver_at_ms = [
+    times = [
         _UNTIL.pack(pack_id(id_), clamp_time(at))
         for id_, at in c.redeliver_at_ms.items()
     ]
-    return b"".join(
-        (head, *redeliver_at_ms, *_pack_tallies(c.tallies), c.outcome, c.reason)
-    )
+    return b"".join((head, *times, *_pack_tallies(c.tallies), c.outcome, c.reason))
 
 
 def _read_handed_back(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     fields = _HANDED_BACK.unpack_from(data, at)
-    _, number, now_ms, outcome, reason, count, tally_count = fields
+    _, number, now_ms, outcome_len, reason_len, count, tally_count = fields
     at += _HANDED_BACK.size
     end = at + count * _UNTIL.size
     found = _UNTIL.iter_unpack(data[at:end])
     redeliver_at_ms = {unpack_id(id_): until_ms for id_, until_ms in found}
     tallies, at = _read_tallies(data, end, tally_count)
-    texts, at = read_texts(data, at, (outcome, reason))
+    texts, at = read_texts(data, at, (outcome_len, reason_len))
     group = targets.groups[number]
     return HandedBack(group, redeliver_at_ms, tallies, now_ms, *texts), at
 

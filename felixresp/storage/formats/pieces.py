@@ -22,14 +22,14 @@ def encode_pieces(
     changes: Iterable[Change], before: Sequence[bytes] = ()
 ) -> Iterator[bytes]:
     """Like ``encode_changes``. A piece ends with the change that fills it."""
-    encoded = (encode_changes([each]) for each in _divided(changes))
+    encoded = (encode_changes([each]) for each in _split_removals(changes))
     if before:
         yield b"".join(before)
     for run in _runs(encoded):
         yield b"".join(run)
 
 
-def _divided(changes: Iterable[Change]) -> Iterator[Change]:
+def _split_removals(changes: Iterable[Change]) -> Iterator[Change]:
     """The removal of a range names all of its members, however large they are."""
     for change in changes:
         if (

@@ -29,10 +29,10 @@ def write_pop(c: UnconfirmedPop) -> bytes:
 
 
 def _read_pop(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, of_target, number = _POP_START.unpack_from(data, at)
-    target = targets.values[of_target]
+    _, target_number, number = _POP_START.unpack_from(data, at)
+    target = targets.values[target_number]
     if not isinstance(target, Collection):
-        raise TypeError(of_target)
+        raise TypeError(target_number)
     op, words, end = unpack_edit(data, at + _POP_START.size)
     target.require_op(op)
     return UnconfirmedPop(target, number, op, words), end

@@ -72,9 +72,7 @@ def _extended(c: Extended, by_ms: int) -> Change:
 
 
 def _handed_back(c: HandedBack, by_ms: int) -> Change:
-    redeliver_at_ms = {
-        id_: shift(until_ms, by_ms) for id_, until_ms in c.redeliver_at_ms.items()
-    }
+    redeliver_at_ms = {id_: shift(ms, by_ms) for id_, ms in c.redeliver_at_ms.items()}
     tallies = _tallies(c.tallies, by_ms)
     return replace(
         c,

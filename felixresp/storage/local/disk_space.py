@@ -43,7 +43,7 @@ class DiskSpace:
         self.last_nodes_bytes = 0  # A checkpoint writes a changed stream's last node.
         self.others_bytes = 0  # Reserved by the other shards on this disk.
         self.needed_bytes = 0  # With less, space is low.
-        self._least_bytes = 0  # The data with its reserve, since space is low.
+        self._lowest_taken_bytes = 0  # The data with its reserve, since space is low.
         self._burst_bytes = 0  # Recent excess growth between checks; it decays.
         self._directory = directory
         self._disk = disk
@@ -85,8 +85,8 @@ class DiskSpace:
             needed += _MARGIN_BYTES
         self.needed_bytes = needed
         taken_bytes = self._taken_bytes(tail_bytes)
-        if not self.is_low or taken_bytes < self._least_bytes:
-            self._least_bytes = taken_bytes
+        if not self.is_low or taken_bytes < self._lowest_taken_bytes:
+            self._lowest_taken_bytes = taken_bytes
         self.is_low = self.bytes < needed
 
     @property
@@ -98,7 +98,7 @@ class DiskSpace:
 
     def grown_bytes(self, tail_bytes: int) -> int:
         """By how much the data and its reserve have grown since space is low."""
-        return self._taken_bytes(tail_bytes) - self._least_bytes
+        return self._taken_bytes(tail_bytes) - self._lowest_taken_bytes
 
     def free_bytes(self) -> int:
         return self._disk.free_bytes(self._directory)

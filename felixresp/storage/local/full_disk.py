@@ -26,7 +26,7 @@ from felixresp.storage.local.segments import READY_MIN, JournalWriter, Prealloca
 # quarter left it takes nothing but deletions, and lends all that those do not need.
 _KEPT_PART: Final = 2
 _EXHAUSTED_PART: Final = 4
-_LAST_BYTES: Final = 64 * 1024  # Half of it is for claim expiries and the like.
+_DELETIONS_BYTES: Final = 64 * 1024  # Half of it is for claim expiries and the like.
 # A quarter of what was lent stays free, and at least 1 MiB, for the checkpoint after a
 # large deletion.
 _WITHHELD_PART: Final = 4
@@ -85,7 +85,7 @@ class FullDisk:
             while self._preallocator.release_space():
                 pass
             kept_bytes = self._space.segment_bytes // _KEPT_PART
-            self._writer.shrink(kept_bytes if self.find_room() else _LAST_BYTES)
+            self._writer.shrink(kept_bytes if self.find_room() else _DELETIONS_BYTES)
         self.release_pages()  # A large value cannot use free pages that are scattered.
         if is_first:
             self._withheld_bytes = max(self._space.free_bytes() // _WITHHELD_PART, MiB)
@@ -131,7 +131,7 @@ class FullDisk:
             return True
         if writer.remaining_bytes < least_bytes:
             room_bytes = self._room_bytes()
-            if room_bytes >= least_bytes + _LAST_BYTES:  # Less is of no use.
+            if room_bytes >= least_bytes + _DELETIONS_BYTES:  # Less is of no use.
                 writer.extend(min(segment_bytes // _KEPT_PART, room_bytes))
         return writer.remaining_bytes >= least_bytes
 
@@ -159,9 +159,9 @@ class FullDisk:
     def find_room_for_deletions(self) -> bool:
         if self._preallocator.ready:
             return True
-        if self._writer.remaining_bytes < _LAST_BYTES // 2:
-            self._writer.extend(_LAST_BYTES)
-        return self._writer.remaining_bytes >= _LAST_BYTES // 2
+        if self._writer.remaining_bytes < _DELETIONS_BYTES // 2:
+            self._writer.extend(_DELETIONS_BYTES)
+        return self._writer.remaining_bytes >= _DELETIONS_BYTES // 2
 
     # --- the database's free pages
 
@@ -182,6 +182,6 @@ class FullDisk:
         before = self._database.free_bytes
         if not self._database.release_free_pages():
             return False
-        left = self._database.free_bytes
-        self._unreleased_bytes = self._space.database_bytes = left
-        return left < before
+        after = self._database.free_bytes
+        self._unreleased_bytes = self._space.database_bytes = after
+        return after < before

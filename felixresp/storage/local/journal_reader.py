@@ -69,21 +69,21 @@ class JournalReader:
             if later is None:
                 self.torn_bytes = scan.torn_bytes
                 return
-            at, offset, frame = later
-            if at == 0 or offset != BLOCK_BYTES or frame.seq != self.end.seq:
-                between = range(numbers[current], numbers[current + at])
+            index, offset, frame = later
+            if index == 0 or offset != BLOCK_BYTES or frame.seq != self.end.seq:
+                between = range(numbers[current], numbers[current + index])
                 if (path := first_missing(self._directory, between)) is not None:
                     raise _missing(path)
                 if not frame.synced:
                     self.torn_bytes = scan.torn_bytes
                     return
                 damaged = self.end
-                in_next = at > 1 or (at == 1 and offset != BLOCK_BYTES)
+                in_next = index > 1 or (index == 1 and offset != BLOCK_BYTES)
                 if in_next and not scan.torn_bytes:
                     # No frame began here, so the next segment's first one is damaged.
                     damaged = Position(self.end.seq, numbers[current + 1], BLOCK_BYTES)
-                raise self._damaged(damaged, frame.seq, numbers[current + at])
-            current += at
+                raise self._damaged(damaged, frame.seq, numbers[current + index])
+            current += index
             self.end = Position(frame.seq, numbers[current], BLOCK_BYTES)
 
     def _damaged(self, bad: Position, later: int, segment: int) -> Corrupt:

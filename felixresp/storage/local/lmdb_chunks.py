@@ -71,10 +71,10 @@ class Splitter:
         if way == len(_WAYS):
             return payload, ()
         slice_count = _WAYS[way][0]
-        step = -(-size // slice_count)
+        slice_bytes = -(-size // slice_count)
         number = next(self._numbers).to_bytes(_NUMBER_BYTES, "big")
         return seal(key, _HEAD.pack(_MARK, number, slice_count)), [
-            (number + _SUFFIXES[at], payload[at * step : (at + 1) * step])
+            (number + _SUFFIXES[at], payload[at * slice_bytes : (at + 1) * slice_bytes])
             for at in range(slice_count)
         ]
 

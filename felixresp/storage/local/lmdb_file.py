@@ -94,7 +94,7 @@ def _preallocate_lock(folder: Path) -> None:
         os.close(file)
 
 
-def _leave_lock(folder: Path) -> None:
+def _unlink_lock_if_shared(folder: Path) -> None:
     """With LMDB closed, before its file changes. Raises OSError.
 
     LMDB resets its lock file, which has the number of the last commit, only if no other
@@ -155,7 +155,9 @@ class CheckpointFile:
         self.written_bytes = 0  # The records that the last checkpoint put.
         # Open long-running readers, such as backups.
         self._readers = 0
-        self._copied = -1  # The number of the commit that the last copy began with.
+        self._copied_commit = (
+            -1
+        )  # The number of the commit that the last copy began with.
         # The file may have been replaced, also by a server that was killed since. No
         # checkpoint may be written while a power cut could bring the old one back.
         self._name_is_durable = False
@@ -224,7 +226,7 @@ class CheckpointFile:
         state = self._stored_state()
         if state is not None and is_save_point(STATE, state):
             self._env.close()
-            _leave_lock(self._path)
+            _unlink_lock_if_shared(self._path)
             roll_back(self._file, state)
             self._check_and_open()
             os.truncate(self._file, self._full_bytes)
@@ -278,7 +280,7 @@ class CheckpointFile:
 
     def copy(self) -> Copy:
         """Begin a copy without free pages, while no checkpoint runs. Raises OSError."""
-        self._copied = self._env.info()["last_txnid"]
+        self._copied_commit = self._env.info()["last_txnid"]
         return Copy(self._file, self._disk)
 
     def replace_by(self, copy: Copy) -> None:
@@ -286,13 +288,13 @@ class CheckpointFile:
 
         Raises OSError or StoreError, and then goes on with either file.
         """
-        if not self._is_open or self._env.info()["last_txnid"] != self._copied:
+        if not self._is_open or self._env.info()["last_txnid"] != self._copied_commit:
             msg = "it has changed during the copy"
             raise StoreError(msg)
         with self._writing, freed_later(self._file):
             self._env.close()
             try:
-                _leave_lock(self._path)
+                _unlink_lock_if_shared(self._path)
                 self._name_is_durable = False
                 self._disk.rename(copy.path, self._file)
             finally:
@@ -522,10 +524,10 @@ class CheckpointFile:
         """
         with self._writer(pause) as rows:
             image.write(rows, values, dropped)
-            left = rows.sweep()
+            garbage_remains = rows.sweep()
             rows.put("state", STATE, records.encode_state(state))
         self.written_bytes = rows.put_bytes
-        return left
+        return garbage_remains
 
     def fill(self, reader: Reader) -> None:
         """Copy another database's records into this empty one. Raises WriteFailed."""

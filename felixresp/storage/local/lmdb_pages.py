@@ -165,16 +165,16 @@ class Pages:
         """Yield each page of a tree in key order: its number, its bytes and, of a leaf,
         its nodes. Raises BadPage."""
         stack = [] if tree.root == NO_PAGE else [(tree.root, 1)]
-        left = self.count  # Damage may have made a cycle.
+        budget = self.count  # Damage may have made a cycle.
         while stack:
             number, depth = stack.pop()
             page = self.page(number)
             flags, nodes = parse_page(page, number)
-            left -= 1
+            budget -= 1
             if (
                 (flags == LEAF) != (depth == tree.depth)
                 or depth > DEPTH_MAX
-                or not left
+                or not budget
             ):
                 raise BadPage(number)
             if flags == BRANCH:

@@ -77,11 +77,11 @@ class RowWriter:
         self._cursors = {name: txn.cursor(db) for name, db in self._dbs.items()}
         self._slices = self._cursors[SLICES]
         self._dirty_bytes, self._committed_bytes = 0, self.put_bytes
-        self._places: set[tuple[str, bytes, int]] = set()
+        self._dirty_pages: set[tuple[str, bytes, int]] = set()
         values = txn.stat(self._dbs["values"])
         self._values_per_page: int = values["entries"] // (values["leaf_pages"] or 1)
 
-    def _make_room(self, name: str, key: bytes, size_bytes: int) -> None:
+    def _before_change(self, name: str, key: bytes, size_bytes: int) -> None:
         """Before a change: commit if the transaction is large enough."""
         is_due = (
             self._is_paced and self.put_bytes - self._committed_bytes >= _PACED_BYTES
@@ -96,8 +96,8 @@ class RowWriter:
         # Pages may be half empty, and only neighbouring keys share one.
         self._dirty_bytes += 2 * size_bytes + _CHANGE_BYTES
         part = key[-1] // (self._values_per_page or 256) if name == "values" else 0
-        if (place := (name, key[:-1], part)) not in self._places:
-            self._places.add(place)
+        if (page := (name, key[:-1], part)) not in self._dirty_pages:
+            self._dirty_pages.add(page)
             self._dirty_bytes += self._page_bytes
 
     def commit(self) -> None:
@@ -114,14 +114,14 @@ class RowWriter:
             self._before.abort()
 
     def put(self, name: str, key: bytes, data: bytes, *, grows: bool = False) -> None:
-        self._make_room(name, key, len(data))
+        self._before_change(name, key, len(data))
         self.put_bytes += len(data)
         data = records.seal(key, data)
         if name == PAYLOADS:
             self._put_payload(key, data, grows=grows)
         elif not self._append(name, key, data):
             self._cursors[name].put(key, data)
-        self._count()
+        self._after_change()
 
     def _append(self, name: str, key: bytes, data: bytes) -> bool:
         """Store the record if it comes last in its table. An append leaves full pages;
@@ -163,12 +163,12 @@ class RowWriter:
             self._deferred.clear()
 
     def delete(self, name: str, key: bytes) -> None:
-        self._make_room(name, key, 0)
+        self._before_change(name, key, 0)
         if name != PAYLOADS:
             self._txn.delete(key, b"", self._dbs[name])
         elif (payload := self._cursors[name].pop(key)) is not None:
             self._delete_slices(key, payload)
-        self._count()
+        self._after_change()
 
     def clear(self) -> None:
         for name, db in self._dbs.items():
@@ -198,21 +198,21 @@ class RowWriter:
         if records.checksum_ok(key, data):  # Or it might name slices that are in use.
             for at in range(0, len(data) - records.CHECK_BYTES, _SLICE_KEY_BYTES):
                 self._delete_slice(data[at : at + _SLICE_KEY_BYTES])
-                self._count()
+                self._after_change()
 
     def _sweep_prefixes(self) -> bool:
-        left = _GARBAGE_MAX
+        budget = _GARBAGE_MAX
         with self._txn.cursor(self._dbs["garbage"]) as garbage:
             while garbage.first():
                 prefix = bytes(garbage.key())
                 for name in image.names_under(prefix):
-                    left -= self._sweep_one(name, prefix, left)
-                    if left <= 0 or self._garbage_bytes <= 0:
+                    budget -= self._sweep_table(name, prefix, budget)
+                    if budget <= 0 or self._garbage_bytes <= 0:
                         return True
                 garbage.delete()
         return False
 
-    def _sweep_one(self, name: str, prefix: bytes, limit: int) -> int:
+    def _sweep_table(self, name: str, prefix: bytes, limit: int) -> int:
         deleted = 0
         with self._txn.cursor(self._dbs[name]) as cursor:
             cursor.set_range(prefix)
@@ -226,12 +226,12 @@ class RowWriter:
                 cursor.delete()
                 self._garbage_bytes -= len(data) // FREE_LIST_PART
                 deleted += 1
-                self._count()
+                self._after_change()
         if deleted:  # Only the pages at the ends of the range are left, as copies.
             self._garbage_bytes -= self._page_bytes
         return deleted
 
-    def _count(self) -> None:
+    def _after_change(self) -> None:
         self._changes += 1
         if self._changes % _BATCH == 0:
             self._is_paced = self._pause()

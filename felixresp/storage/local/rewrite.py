@@ -80,7 +80,7 @@ class Rewriter:
         self._copy: Copy | None = None
         self._now_ms = self._retry_ms = 0
         self._asked_ms: int | None = None
-        self._unused_ms: int | None = None  # Since when the file is too large.
+        self._too_large_since_ms: int | None = None  # Since when the file is too large.
         self._too_large = False
         # The keys' size in memory, as of the running checkpoint and of the last one.
         self._snapshot_bytes = self._stored_bytes = keyspace.data_bytes
@@ -102,18 +102,18 @@ class Rewriter:
         self._too_large = spare_bytes > 0
         # A steady load needs room for its last two checkpoints besides the records.
         if spare_bytes <= 2 * database.written_bytes:
-            self._unused_ms = None
+            self._too_large_since_ms = None
 
     def advance(self, now_ms: int) -> int | None:
         """Do one step; return the ms until the next, or None if there is no work."""
         self._now_ms = now_ms
         if self._copy is not None:
-            return self._watch(self._copy)
+            return self._poll_copy(self._copy)
         checkpointer, asked = self._checkpointer, self._rewrites.scheduled
         checkpointer.eager = asked
         if asked:
             due = self._request_is_due()
-        elif self._space.is_low and now_ms >= self._retry_ms and self._makes_room():
+        elif self._space.is_low and now_ms >= self._retry_ms and self._copy_pays_off():
             due = True
         elif self._too_large:
             due = self._unused_for_long()
@@ -122,10 +122,10 @@ class Rewriter:
         saving = checkpointer.pending or checkpointer.imminent
         if saving or self._database.has_readers or not due:
             return _WAITING_MS
-        self._begin()
+        self._begin_rewrite()
         return _COPYING_MS
 
-    def _makes_room(self) -> bool:
+    def _copy_pays_off(self) -> bool:
         """Whether a copy fits, and packs many half-empty pages. Those count against the
         reserve too."""
         if self._checkpointer.running:
@@ -157,32 +157,34 @@ class Rewriter:
         return not self._checkpointer.deleting or waited_ms >= _DELETING_MS
 
     def _unused_for_long(self) -> bool:
-        if self._unused_ms is None:
-            self._unused_ms = self._now_ms
+        if self._too_large_since_ms is None:
+            self._too_large_since_ms = self._now_ms
         wait_ms = _UNUSED_MS
         if self._checkpointer.tail_bytes:  # The next checkpoint may need the space.
             wait_ms = max(wait_ms, 2000 * self._space.checkpoint_seconds)
-        if self._now_ms < max(self._unused_ms + wait_ms, self._retry_ms):
+        if self._now_ms < max(self._too_large_since_ms + wait_ms, self._retry_ms):
             return False
         return not self._checkpointer.deleting
 
-    def _begin(self) -> None:
+    def _begin_rewrite(self) -> None:
         self._rewrites.begin(self._now_ms)
         self._asked_ms = None
         database = self._database
         if database.size_bytes <= _SMALL_BYTES:
-            self._end("")
+            self._end_rewrite("")
         elif lacking := self._lacking_bytes():
-            self._end(f"the copy needs {-(-lacking // MiB)} MiB more; free some space")
+            self._end_rewrite(
+                f"the copy needs {-(-lacking // MiB)} MiB more; free some space"
+            )
         else:
             try:
                 self._copy = database.copy()
             except (OSError, MemoryError) as error:
-                self._end(describe_error(error))
+                self._end_rewrite(describe_error(error))
             else:
                 self._checkpointer.postponed = True
 
-    def _watch(self, copy: Copy) -> int:
+    def _poll_copy(self, copy: Copy) -> int:
         if copy.running or self._database.has_readers:
             return _COPYING_MS
         failure = copy.failure()
@@ -193,35 +195,35 @@ class Rewriter:
                 failure = describe_error(error)
         elif self._space.free_bytes() < MiB:  # LMDB calls a partial write an I/O error.
             failure = _NO_ROOM_FOR_COPY
-        self._end(failure)
+        self._end_rewrite(failure)
         return 0
 
     def interrupt(self) -> None:
         """End the copy, if there is one. It begins again as soon as it can."""
         if self._copy is not None:
-            self._discard(needs_space=self._space.is_low)
+            self._discard_copy(needs_space=self._space.is_low)
             self._rewrites.began_ms, self._rewrites.scheduled = -1, True
 
     def abort_copy(self, *, needs_space: bool) -> bool:
         """Fail the copy for the journal's sake; tell whether there was one."""
         if self._copy is None:
             return False
-        self._discard(needs_space=needs_space)
-        self._end(_NO_SPACE if needs_space else _TOO_BUSY)
+        self._discard_copy(needs_space=needs_space)
+        self._end_rewrite(_NO_SPACE if needs_space else _TOO_BUSY)
         return True
 
-    def _discard(self, *, needs_space: bool = False) -> None:
+    def _discard_copy(self, *, needs_space: bool = False) -> None:
         copy, self._copy = self._copy, None
         self._checkpointer.postponed = False
         if copy is not None:
             with suppress(OSError):  # It is gone, or the next start removes it.
                 copy.discard(needs_space=needs_space)
 
-    def _end(self, failure: str) -> None:
-        self._discard()
+    def _end_rewrite(self, failure: str) -> None:
+        self._discard_copy()
         rewrites = self._rewrites
         rewrites.end(self._now_ms, failed=bool(failure))
-        self._unused_ms = None
+        self._too_large_since_ms = None
         self._retry_ms = self._now_ms + _RETRY_MS
         self.measure()
         if failure:

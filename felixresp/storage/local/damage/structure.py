@@ -176,18 +176,18 @@ class _Walk:
         self._used = bytearray(min(written, meta.last_page + 1))
 
     def check(self) -> None:
-        self._use(0, META_PAGES)
+        self._mark_used(0, META_PAGES)
         for name, tree in {b"": self._meta.main, **self._tables}.items():
             self._check_tree(name.decode("latin-1"), tree)
         self._check_free_list()
 
-    def _use(self, first: int, count: int = 1) -> None:
+    def _mark_used(self, first: int, count: int = 1) -> None:
         used, end = self._used, first + count
         if end > len(used) or used.find(1, first, end) >= 0:
             raise BadPage(first)
         used[first:end] = b"\1" * count
 
-    def _use_each(self, numbers: Iterable[int]) -> None:
+    def _mark_each_used(self, numbers: Iterable[int]) -> None:
         used, end = self._used, len(self._used)
         for number in numbers:
             if number >= end or used[number]:
@@ -199,7 +199,7 @@ class _Walk:
         own, flags, stated = _OVERFLOW_HEAD.unpack_from(self._pages.page(first))
         if own != first or flags != OVERFLOW or stated < count:
             raise BadPage(first)
-        self._use(first, stated)
+        self._mark_used(first, stated)
 
     def _check_tree(self, name: str, tree: Tree) -> None:
         if (
@@ -229,7 +229,7 @@ class _Walk:
     def _leaves(self, place: _Place, depth: int) -> Iterator[_Place]:
         """Check the branches of a subtree, and yield its leaves."""
         number, low, high = place
-        self._use(number)
+        self._mark_used(number)
         if depth == 1:
             yield place
             return
@@ -240,7 +240,7 @@ class _Walk:
         children = [node.child for node in nodes]
         places = zip(children, keys, keys[1:], strict=False)
         if depth == 2:
-            self._use_each(children)
+            self._mark_each_used(children)
             yield from places
         else:
             for child in places:
@@ -285,7 +285,7 @@ class _Walk:
 
     def _scan_leaf(self, number: int, page: bytes, offsets: list[int]) -> None:
         """Check the order of a leaf's keys, and note its overflow pages."""
-        found, page_bytes, last = [], len(page), b""
+        first_pages, page_bytes, last = [], len(page), b""
         unpack, head_bytes = NODE_HEAD.unpack_from, NODE_HEAD.size
         for at in offsets:
             size, flags, key_bytes = unpack(page, at)
@@ -297,15 +297,15 @@ class _Walk:
                 if flags != BIG or data_at + NUMBER.size > page_bytes:
                     raise BadPage(number)
                 (first,) = NUMBER.unpack_from(page, data_at)
-                found.append(first)
+                first_pages.append(first)
                 if more := (PAGE_HEAD.size + size - 1) // page_bytes:
-                    self._use(first + 1, more)
-        self._use_each(found)
+                    self._mark_used(first + 1, more)
+        self._mark_each_used(first_pages)
 
     def _check_free_list(self) -> None:
         pages, meta, commit = self._pages, self._meta, -1
         for number, page, nodes in pages.walk(meta.free):
-            self._use(number)
+            self._mark_used(number)
             for node in nodes:
                 if overflow := pages.overflow(page, node):
                     self._check_overflow(overflow.start, len(overflow))

@@ -154,9 +154,9 @@ def finish_map_change(directory: Path) -> MapFile:
     found = read_map(directory)
     refuse_unmapped_folders(directory, found)
     if found.pending == SPLIT:
-        _narrow(directory, found)
+        _narrow_identities(directory, found)
     elif found.pending or not found.store:
-        found = _identify(directory, found)
+        found = _write_identities(directory, found)
     for shard in found.shards:
         check_folder(directory, found, shard)
     if found.pending:
@@ -174,7 +174,7 @@ def refuse_unmapped_folders(directory: Path, found: MapFile) -> None:
             raise Misplaced(msg)
 
 
-def _narrow(directory: Path, found: MapFile) -> None:
+def _narrow_identities(directory: Path, found: MapFile) -> None:
     for shard in found.shards:
         folder, new = shard_folder(directory, shard.id), found.identity(shard)
         old = read_identity(folder)
@@ -182,7 +182,7 @@ def _narrow(directory: Path, found: MapFile) -> None:
             write_identity(folder, new)
 
 
-def _identify(directory: Path, found: MapFile) -> MapFile:
+def _write_identities(directory: Path, found: MapFile) -> MapFile:
     """Give each folder its identity, once all are known to be in their places."""
     folders = {shard: shard_folder(directory, shard.id) for shard in found.shards}
     # A grow by 0.3.0 removes the map's ID, and narrows no identity.
