@@ -116,12 +116,10 @@ class ChunkReader:
             _, key_bytes, data_bytes = _RECORD.unpack_from(chunk, at)
             data_at = at + _RECORD.size + key_bytes
             key, at = chunk[at + _RECORD.size : data_at], data_at + data_bytes
-            if records.is_known(
-                chunk[data_at]
-            ):  # The server may be of a later release.
-                self.inventory.add(
-                    self._table, key, chunk[data_at : at - records.CHECK_BYTES]
-                )
+            # The server may be of a later release.
+            if records.is_known(chunk[data_at]):
+                record = chunk[data_at : at - records.CHECK_BYTES]
+                self.inventory.add(self._table, key, record)
 
 
 class _Record(NamedTuple):

@@ -45,6 +45,7 @@ from felixresp.engine.streams.snapshots import (
     ProducersSnapshot,
     ScheduleSnapshot,
     StreamSnapshot,
+    UniqueSnapshot,
     WindowsSnapshot,
 )
 from felixresp.engine.streams.stream import Stream
@@ -486,20 +487,11 @@ def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
         key = own_key + pack_id(node.first)
         writer.put("nodes", key, records.encode_node(node))
         _write_payload(writer, key, node)
-    for name, job in stream.cron.items() if stream.cron else ():
-        key = own_key + schedule_codec.job_key(name)
-        if job is None:
-            writer.delete("cron", key)
-        else:
-            writer.put("cron", key, schedule_codec.encode_job(job))
+    _write_cron(writer, own_key, stream)
     if stream.producers is not None:
         _write_producers(writer, stream.stream, stream.producers)
     if stream.unique is not None:
-        for digest in _in_order(stream.unique.deleted):
-            writer.delete("unique", own_key + digest)
-        for digest in _in_order(stream.unique.new):
-            data = records.encode_unique(stream.unique.new[digest])
-            writer.put("unique", own_key + digest, data)
+        _write_unique(writer, own_key, stream.unique)
     for dropped_number in stream.dropped_groups:
         key = records.group_key(number, dropped_number)
         writer.delete("groups", key)
@@ -524,6 +516,23 @@ def _write_schedule(writer: Writer, own_key: bytes, schedule: ScheduleSnapshot) 
         writer.put("schedule", own_key + pack_id(first), data)
     for node in schedule.nodes:
         _write_payload(writer, own_key + pack_id(node.first), node)
+
+
+def _write_cron(writer: Writer, own_key: bytes, stream: StreamSnapshot) -> None:
+    for name, job in stream.cron.items() if stream.cron else ():
+        key = own_key + schedule_codec.job_key(name)
+        if job is None:
+            writer.delete("cron", key)
+        else:
+            writer.put("cron", key, schedule_codec.encode_job(job))
+
+
+def _write_unique(writer: Writer, own_key: bytes, unique: UniqueSnapshot) -> None:
+    for digest in _in_order(unique.deleted):
+        writer.delete("unique", own_key + digest)
+    for digest in _in_order(unique.new):
+        data = records.encode_unique(unique.new[digest])
+        writer.put("unique", own_key + digest, data)
 
 
 def _write_producers(
@@ -552,27 +561,54 @@ def _write_windows(writer: Writer, prefix: bytes, windows: WindowsSnapshot) -> N
 
 
 def _write_group(writer: Writer, stream: int, group: GroupSnapshot) -> None:
-    number, by_ms = group.number, group.group.ledger.wall_ahead_ms
-    writer.put("groups", records.group_key(stream, number), records.encode_group(group))
+    own_key = records.group_key(stream, group.number)
+    by_ms = group.group.ledger.wall_ahead_ms
+    writer.put("groups", own_key, records.encode_group(group))
+
+    _write_consumers(writer, stream, group, by_ms)
+    _write_masks(writer, stream, group)
+    if group.rate_windows is not None:
+        _write_windows(writer, own_key, group.rate_windows)
+    _write_pending(writer, stream, group, by_ms)
+    _write_dead_letters(writer, stream, group, by_ms)
+
+
+def _write_consumers(
+    writer: Writer, stream: int, group: GroupSnapshot, by_ms: int
+) -> None:
+    number = group.number
     for dropped_number in group.dropped_consumers:
         writer.delete("consumers", records.consumer_key(stream, number, dropped_number))
     for consumer, name, seen_ms, active_ms in group.consumers:
         key = records.consumer_key(stream, number, consumer)
         times = shift(seen_ms, by_ms), shift(active_ms, by_ms)
         writer.put("consumers", key, records.encode_consumer(name, *times))
+
+
+def _write_masks(writer: Writer, stream: int, group: GroupSnapshot) -> None:
     for first, bits in group.masks.items():
-        key = records.entry_key(stream, number, first)
+        key = records.entry_key(stream, group.number, first)
         if bits:
             writer.put("masks", key, records.encode_mask(bits))
         else:
             writer.delete("masks", key)
-    if group.rate_windows is not None:
-        _write_windows(writer, records.group_key(stream, number), group.rate_windows)
+
+
+def _write_pending(
+    writer: Writer, stream: int, group: GroupSnapshot, by_ms: int
+) -> None:
+    number = group.number
     for id_ in _in_order(group.dropped_pending):
         writer.delete("pending", records.entry_key(stream, number, id_))
     for id_ in _in_order(group.pending):
         key, record = records.entry_key(stream, number, id_), group.pending[id_]
         writer.put("pending", key, records.encode_pending(shift_pending(record, by_ms)))
+
+
+def _write_dead_letters(
+    writer: Writer, stream: int, group: GroupSnapshot, by_ms: int
+) -> None:
+    number = group.number
     for id_ in _in_order(group.dropped_dead):
         writer.delete("dead", records.entry_key(stream, number, id_))
     for listed, letters in ((True, group.dead), (False, group.redriven)):

@@ -66,7 +66,9 @@ class Shadow:
         self._clear_pops(stored, self._unconfirmed)
         reloaded = self._reload_lists(stored, self._lists)
         reloaded |= self._reload_producers(stored, streams)
-        _read_times(stored, [group for stream in streams for group in stream.groups])
+        groups = [group for stream in streams for group in stream.groups]
+        _read_pause_times(stored, groups)
+        _read_seen_times(stored, groups)
         kinds = Edited, *PRODUCER_CHANGES
         changes = self.changes_since if reloaded else ()
         return [c for c in changes if type(c) in kinds and c.target in reloaded]
@@ -120,8 +122,8 @@ class Shadow:
             self._keyspace.ledger.unconfirmed_pops.clear(number)
 
 
-def _read_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:
-    """Read since when groups are paused, and when consumers last polled in vain."""
+def _read_pause_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:
+    """Read since when groups are paused."""
     paused = {
         records.group_key(group.stream.number, group.number): group
         for group in (snapshot.group for snapshot in snapshots)
@@ -132,6 +134,10 @@ def _read_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:
         decoded = records.decode_group(group.stream, 0, data)
         group.paused_ms = decoded.paused_ms
         decoded.limits = None  # They refer back to it.
+
+
+def _read_seen_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:
+    """Read when consumers last polled; an empty poll is not journaled."""
     consumers = {
         records.consumer_key(each.group.stream.number, each.number, number): consumer
         for each in snapshots

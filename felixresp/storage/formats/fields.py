@@ -100,9 +100,7 @@ def write_target(c: Dropped | GroupDestroyed | Repeated) -> bytes:
     return TARGET.pack(c.KIND, c.target.number)
 
 
-def write_ids(
-    c: Deleted | Thinned | Forced | Redriven | Discarded,
-) -> bytes:
+def write_ids(c: Deleted | Thinned | Forced | Redriven | Discarded) -> bytes:
     """Encode a change that has only a target and entry IDs."""
     return pack_listed(c.KIND, c.target.number, c.ids)
 

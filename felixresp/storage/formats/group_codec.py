@@ -110,9 +110,8 @@ _MOVED: Final = Struct("<BQ16sQQ")
 
 def _write_moved(c: GroupMoved | Passed) -> bytes:
     read = _encode_read(c.entries_read)
-    return _MOVED.pack(
-        c.KIND, c.target.number, pack_id(c.head), read, c.entries_up_to_head
-    )
+    head = pack_id(c.head)
+    return _MOVED.pack(c.KIND, c.target.number, head, read, c.entries_up_to_head)
 
 
 def _read_group_moved(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
@@ -174,10 +173,9 @@ def _read_masks(data: bytes, at: int) -> tuple[dict[EntryID, int], int]:
 
 def _write_read_ahead(c: ReadAhead) -> bytes:
     read = _encode_read(c.entries_read)
-    head = _MOVED.pack(
-        c.KIND, c.target.number, pack_id(c.head), read, c.entries_up_to_head
-    )
-    return _pack_masks(head, c.masks)
+    head = pack_id(c.head)
+    fixed = _MOVED.pack(c.KIND, c.target.number, head, read, c.entries_up_to_head)
+    return _pack_masks(fixed, c.masks)
 
 
 def _read_read_ahead(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:

@@ -74,12 +74,8 @@ def _extended(c: Extended, by_ms: int) -> Change:
 def _handed_back(c: HandedBack, by_ms: int) -> Change:
     redeliver_at_ms = {id_: shift(ms, by_ms) for id_, ms in c.redeliver_at_ms.items()}
     tallies = _tallies(c.tallies, by_ms)
-    return replace(
-        c,
-        redeliver_at_ms=redeliver_at_ms,
-        tallies=tallies,
-        now_ms=shift(c.now_ms, by_ms),
-    )
+    now_ms = shift(c.now_ms, by_ms)
+    return replace(c, redeliver_at_ms=redeliver_at_ms, tallies=tallies, now_ms=now_ms)
 
 
 def _timed(c: Lapsed | Sought | Restored | WindowsShifted, by_ms: int) -> Change:

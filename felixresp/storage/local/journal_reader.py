@@ -71,20 +71,34 @@ class JournalReader:
                 return
             index, offset, frame = later
             if index == 0 or offset != BLOCK_BYTES or frame.seq != self.end.seq:
-                between = range(numbers[current], numbers[current + index])
-                if (path := first_missing(self._directory, between)) is not None:
-                    raise _missing(path)
-                if not frame.synced:
-                    self.torn_bytes = scan.torn_bytes
-                    return
-                damaged = self.end
-                in_next = index > 1 or (index == 1 and offset != BLOCK_BYTES)
-                if in_next and not scan.torn_bytes:
-                    # No frame began here, so the next segment's first one is damaged.
-                    damaged = Position(self.end.seq, numbers[current + 1], BLOCK_BYTES)
-                raise self._damaged(damaged, frame.seq, numbers[current + index])
+                self._refuse_gap(numbers[current:], later, is_torn=scan.torn_bytes > 0)
+                self.torn_bytes = scan.torn_bytes
+                return
             current += index
             self.end = Position(frame.seq, numbers[current], BLOCK_BYTES)
+
+    def _refuse_gap(
+        self, numbers: list[int], later: tuple[int, int, Frame], *, is_torn: bool
+    ) -> None:
+        """Raise Corrupt for the gap between ``end`` and the ``later`` frame, unless a
+        power loss without fsync explains it.
+
+        ``numbers`` are the segments from that of ``end`` on. ``is_torn`` means that the
+        expected frame begins at ``end``, but is not valid.
+        """
+        index, offset, frame = later
+        between = range(numbers[0], numbers[index])
+        if (path := first_missing(self._directory, between)) is not None:
+            raise _missing(path)
+        if not frame.synced:
+            return
+
+        damaged = self.end
+        in_next = index > 1 or (index == 1 and offset != BLOCK_BYTES)
+        if in_next and not is_torn:
+            # No frame began here, so the next segment's first one is damaged.
+            damaged = Position(self.end.seq, numbers[1], BLOCK_BYTES)
+        raise self._damaged(damaged, frame.seq, numbers[index])
 
     def _damaged(self, bad: Position, later: int, segment: int) -> Corrupt:
         """Report a damaged frame before the valid ``later``, maybe another

@@ -336,10 +336,9 @@ class CheckpointFile:
     def _full_bytes(self) -> int:
         """The file's full size, including free pages at its end that LMDB never
         wrote."""
-        size_bytes: int = (self._env.info()["last_pgno"] + 1) * self._env.stat()[
-            "psize"
-        ]
-        return size_bytes
+        pages: int = self._env.info()["last_pgno"] + 1
+        page_bytes: int = self._env.stat()["psize"]
+        return pages * page_bytes
 
     @property
     def size_bytes(self) -> int:
@@ -555,11 +554,10 @@ class CheckpointFile:
                 if not self._name_is_durable:
                     self._disk.sync_directory(self._file.parent)
                     self._name_is_durable = True
-                with closing(
-                    RowWriter(
-                        self._env, self._dbs, self._file, pause, self.garbage_bytes
-                    )
-                ) as rows:
+                rows = RowWriter(
+                    self._env, self._dbs, self._file, pause, self.garbage_bytes
+                )
+                with closing(rows):
                     yield rows
                     rows.commit()
         except Exception as exc:

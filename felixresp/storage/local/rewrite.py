@@ -173,9 +173,8 @@ class Rewriter:
         if database.size_bytes <= _SMALL_BYTES:
             self._end_rewrite("")
         elif lacking := self._lacking_bytes():
-            self._end_rewrite(
-                f"the copy needs {-(-lacking // MiB)} MiB more; free some space"
-            )
+            lacking_mib = -(-lacking // MiB)
+            self._end_rewrite(f"the copy needs {lacking_mib} MiB more; free some space")
         else:
             try:
                 self._copy = database.copy()

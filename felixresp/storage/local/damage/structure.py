@@ -180,6 +180,7 @@ class _Walk:
         for name, tree in {b"": self._meta.main, **self._tables}.items():
             self._check_tree(name.decode("latin-1"), tree)
         self._check_free_list()
+        self._check_free_pages()
 
     def _mark_used(self, first: int, count: int = 1) -> None:
         used, end = self._used, first + count
@@ -312,6 +313,9 @@ class _Walk:
                 before, commit = commit, int.from_bytes(node.key, sys.byteorder)
                 if len(node.key) != NUMBER.size or not before < commit <= meta.commit:
                     raise BadPage(number)
+
+    def _check_free_pages(self) -> None:
+        pages, meta = self._pages, self._meta
         used, unwritten = self._used, set()
         for number in pages.free_pages(meta):
             if number < len(used) and not used[number]:

@@ -95,13 +95,18 @@ def read_map(directory: Path) -> MapFile:
     except (OSError, ValueError, LookupError, TypeError) as error:
         msg = f"cannot read {path}: {error}; put the file back or restore a backup"
         raise Corrupt(advice.with_repair(msg, directory)) from None
-    ranges = sorted((shard.first_slot, shard.last_slot + 1) for shard in shards)
-    starts, ends = [first for first, _ in ranges], [end for _, end in ranges]
-    ids = sorted(shard.id for shard in shards)
-    if [*starts, SLOT_COUNT] != [0, *ends] or ids != list(range(len(shards))):
+    if not _gives_each_slot_one_shard(shards):
         msg = f"{path} does not give each slot one shard; put the file back"
         raise Corrupt(advice.with_repair(msg, directory))
     return MapFile(shards, str(found.get("store", "")), str(found.get("pending", "")))
+
+
+def _gives_each_slot_one_shard(shards: Sequence[Shard]) -> bool:
+    """Whether the shards' ranges tile all slots, and their IDs count up from 0."""
+    ranges = sorted((shard.first_slot, shard.last_slot + 1) for shard in shards)
+    starts, ends = [first for first, _ in ranges], [end for _, end in ranges]
+    ids = sorted(shard.id for shard in shards)
+    return [*starts, SLOT_COUNT] == [0, *ends] and ids == list(range(len(shards)))
 
 
 def write_map(directory: Path, new: MapFile) -> None:
@@ -253,9 +258,8 @@ class ShardFile:
                 if count == 1 or has_own_data(directory):
                     self.close()  # The only shard locks the directory itself.
                     return
-                write_map(
-                    directory, MapFile(even_shards(count), new_store_id(), CREATE)
-                )
+                new = MapFile(even_shards(count), new_store_id(), CREATE)
+                write_map(directory, new)
             # It may have to load all data, and systemd's watchdog needs the loop.
             await asyncio.to_thread(finish_map_change, directory)
         except OSError as error:

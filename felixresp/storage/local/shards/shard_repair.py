@@ -55,18 +55,29 @@ def find_layout(directory: Path) -> Layout:
             continue
         require_data(folder)
         folders[shard] = folder
-        path, own = folder / IDENTITY_FILE, identities.get(shard.id)
-        if (found.pending or not found.store) and (own or not path.exists()):
-            continue  # The next start checks it, and writes its identity.
-        expected = found.identity(shard)
-        text = encode_identity(
-            expected._replace(narrowed=own.narrowed) if own else expected
-        )
-        if own is None or _is_one_byte_off(path, text):
-            rewrites[path] = text
-        else:
-            require_identity(folder, expected, directory / MAP_FILE)
+        rewrites |= _repair_identity(directory, found, shard, identities.get(shard.id))
     return Layout(folders, rewrites)
+
+
+def _repair_identity(
+    directory: Path, found: MapFile, shard: Shard, own: Identity | None
+) -> dict[Path, str]:
+    """Return the new text of the shard's identity file, by its path, if the file is
+    damaged. ``own`` is what the file says now. Raises Misplaced."""
+    folder = shard_file.shard_folder(directory, shard.id)
+    path = folder / IDENTITY_FILE
+    if (found.pending or not found.store) and (own or not path.exists()):
+        return {}  # The next start checks the folder, and writes its identity.
+
+    expected = found.identity(shard)
+    text = encode_identity(
+        expected._replace(narrowed=own.narrowed) if own else expected
+    )
+    if own is None or _is_one_byte_off(path, text):
+        return {path: text}
+
+    require_identity(folder, expected, directory / MAP_FILE)
+    return {}
 
 
 def _repair_map(
