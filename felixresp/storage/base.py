@@ -48,11 +48,12 @@ class Unfinished(StoreError):
 class RestoreMarker(Protocol):
     """Keeps servers off a store from the start of a restore or move until it succeeds.
 
-    It has the number of each shard's last commit, if there was one. Tools make no
-    commits, so data with another number is not theirs. All methods raise StoreError.
+    The marker holds the number of each shard's last commit, if there was one. Tools
+    make no commits, so if a shard's number differs, a server has written its data and a
+    rerun must not clear it. All methods raise StoreError.
     """
 
-    removal: str  # How an operator removes it.
+    removal: str  # How an operator removes the marker, for messages.
 
     def read(self) -> dict[int, int] | None: ...
 
@@ -63,8 +64,8 @@ class RestoreMarker(Protocol):
     def close(self) -> None: ...
 
 
-# Gets a target's data and its last commit before anything is written. May raise
-# StoreError.
+# Called when a restore or move opens its target, before anything is written, with the
+# target's keyspace and the number of its last commit. May raise StoreError.
 TargetCheck = Callable[[Keyspace, int], None]
 
 
@@ -112,7 +113,7 @@ class Batch:
     """Durable changes, in order, ending on a command boundary.
 
     ``encoded`` holds leading changes that are already encoded; ``changes`` follow them.
-    One that ``is_large`` is encoded in pieces.
+    A batch that ``is_large`` is encoded in pieces.
     """
 
     __slots__ = "changes", "encoded", "is_large"
@@ -148,14 +149,15 @@ class Failure(Enum):
 
 
 class Rewrites:
-    """The rewrites that give disk space back; BGREWRITEAOF schedules one."""
+    """The state of the rewrites, which compact the database file to free disk space.
+    BGREWRITEAOF schedules one."""
 
     def __init__(self) -> None:
         self.scheduled = False
-        self.began_ms = -1  # Start of the running one.
-        self.took_ms = -1  # Duration of the last one.
+        self.began_ms = -1  # When the running rewrite began; -1 if none runs.
+        self.took_ms = -1  # Duration of the last rewrite.
         self.count = 0
-        self.failures = 0  # In a row.
+        self.failures = 0  # Consecutive failures.
 
     def begin(self, now_ms: int) -> None:
         self.scheduled, self.began_ms = False, now_ms
@@ -171,8 +173,9 @@ class Statistics:
 
     def __init__(self) -> None:
         self.checkpoints = 0
-        self.checkpoint_failures = 0  # In a row.
-        self.checkpoint_error = ""  # Of the last one, unless it lacked space or memory.
+        self.checkpoint_failures = 0  # Consecutive failures.
+        # Why the last checkpoint failed; empty if it only lacked space or memory.
+        self.checkpoint_error = ""
         self.checkpoint_began_ms = -1  # Start of the running background checkpoint.
         self.checkpoint_took_ms = -1  # Duration of the last background checkpoint.
         self.rewrites = Rewrites()
@@ -253,11 +256,13 @@ class Store(Protocol):
         ...
 
     def has_reserve(self) -> bool:
-        """Tell whether a store that refuses new data has its whole reserve."""
+        """Tell whether a store that refuses new data still has its whole reserve: the
+        space that a checkpoint of deletions needs."""
         ...
 
     def room_for_jobs(self) -> int:
-        """Return the bytes that such a store's journal takes from jobs that finish."""
+        """While space is low, return how many bytes running jobs may still write to the
+        journal as they finish."""
         ...
 
     def write_error(self) -> str:
@@ -292,7 +297,7 @@ class Store(Protocol):
         ...
 
     def discard(self) -> None:
-        """Let go of the keyspace without saving it; ``open`` follows."""
+        """Drop the keyspace without saving it; ``open`` is called next."""
         ...
 
     def release_memory(self) -> None:

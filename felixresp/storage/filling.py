@@ -37,17 +37,22 @@ class _IntactReader(Reader):
 def fill_store(
     store: CheckpointedStore, settings: Settings, source: Reader
 ) -> list[MissingPayload]:
-    """Copy the records into an open store, and return what they lack. The store is
-    then only good for closing. Raises StoreError."""
+    """Copy the records into an open store, and return the payloads that are missing.
+
+    Afterwards the store can only be closed. Raises StoreError.
+    """
     reader = _IntactReader(source)
     with writing():
         store.image.fill(reader)
     checkpoint(store)
+
     if missing := reader.inventory.missing():
         store.close()
         store.open(keyspace := Keyspace(settings))
         _drop_missing(keyspace, missing)
-        keyspace.take()  # The checkpoint stores them.
+        # Discard the changes instead of journaling them: the checkpoint stores their
+        # result.
+        keyspace.take()
         checkpoint(store)
     return missing
 
@@ -71,10 +76,12 @@ def checkpoint(store: CheckpointedStore) -> None:
 
 
 def _drop_missing(keyspace: Keyspace, missing: Iterable[MissingPayload]) -> None:
-    """Remove the entries, as a server does when it cannot read them."""
+    """Remove the entries of missing payloads, as a server does when it cannot read
+    them."""
     by_key: defaultdict[tuple[int, bytes], set[int]] = defaultdict(set)
     for each in missing:
         by_key[each.db, each.key].add(each.first)
+
     for (db, key), firsts in by_key.items():
         value = keyspace.databases[db][key]
         if isinstance(value, ListValue):

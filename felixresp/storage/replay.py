@@ -28,7 +28,8 @@ class Replay:
         self.applied: list[Change] | None = None  # Collects the changes, if set.
         self._keyspace = keyspace
         self._read = read
-        self._decoder: Decoder | None = None  # It has an index of all values.
+        # Created at first use, because it builds an index of all values.
+        self._decoder: Decoder | None = None
 
     def apply(self, data: bytes) -> None:
         """Apply the changes of one commit. Raises Damaged, UnknownChange."""

@@ -13,9 +13,11 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.checkpoint.checkpointer import Checkpointer
 from felixresp.storage.formats.records import State
 
-# Kept among the settings, by shards only: see server/bus/user_sync.py.
+# A pseudo-setting that only shards store: the version of the ACL users, by which they
+# keep their users in sync (server/bus/user_sync.py).
 USERS_VERSION = b"users version"
-# Also kept among them: see server/failover/saved_values.py.
+# Another pseudo-setting: which of the values set at run time were saved to a file by
+# CONFIG REWRITE or ACL SAVE (server/failover/saved_values.py).
 SAVED_VALUES = b"saved values"
 
 
@@ -44,7 +46,7 @@ class SharedSettings(NamedTuple):
 
 
 class Slots(NamedTuple):
-    """A shard's slots, and whether its data is known to have no key of others."""
+    """A shard's slots; ``pruned`` if it is known to hold no key of other slots."""
 
     first: int
     last: int
@@ -52,9 +54,12 @@ class Slots(NamedTuple):
 
 
 class SharedStore(ABC):
-    slots: Slots | None = None  # Of a shard, as read when the store was last opened.
-    may_take_over: Callable[[], bool] | None = None  # While False, it stays a standby.
-    gives_way: Callable[[], bool] | None = None  # If True, another standby goes first.
+    # A shard's slots, as read when the store was last opened.
+    slots: Slots | None = None
+    # While this returns False, the server stays a standby.
+    may_take_over: Callable[[], bool] | None = None
+    # If this returns True, the server lets another standby take over first.
+    gives_way: Callable[[], bool] | None = None
     port: int  # Where this server listens; 0 for a tool.
     node: str  # This server's ID: 40 hex digits.
 
@@ -75,7 +80,7 @@ class SharedStore(ABC):
 
     @abstractmethod
     def is_ready_standby(self) -> bool:
-        """Whether it has loaded the data, or cannot because the store is down."""
+        """Whether this standby has loaded the data, or cannot as the store is down."""
 
     @abstractmethod
     def keep_alive(self) -> None:
@@ -83,7 +88,8 @@ class SharedStore(ABC):
 
     @abstractmethod
     def loaded_ahead(self) -> Keyspace | None:
-        """Hand over, once, the keyspace that a standby has followed, to open next."""
+        """Hand over the keyspace that this server kept up to date as a standby, for the
+        next ``open``. Returns None if there is none, or it was handed over before."""
 
     @abstractmethod
     def stand_by(
@@ -103,12 +109,13 @@ class SharedStore(ABC):
     @property
     @abstractmethod
     def checkpointer(self) -> Checkpointer:
-        """That of the open keyspace."""
+        """The checkpointer of the open keyspace."""
 
     @abstractmethod
     def backup_chunks(self, state: State | None = None) -> Generator[bytes | None]:
         """Yield the last checkpoint as a backup file, and None while the next chunk is
-        not there yet. Raises StoreError, also if it is not the one with ``state``."""
+        not there yet. Raises StoreError, also if the stored checkpoint is not the one
+        with ``state``."""
 
     @abstractmethod
     def load_settings(self) -> Mapping[bytes, SharedSettings]:

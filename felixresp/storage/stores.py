@@ -49,7 +49,8 @@ _MISTYPED = (
 class CheckpointedStore(Store, Protocol):
     """A store that outlives the process."""
 
-    check_target: TargetCheck | None  # With one, it opens although it is unfinished.
+    # Set by a restore or move. The store then opens even if it is marked unfinished.
+    check_target: TargetCheck | None
 
     @property
     def image(self) -> Image:
@@ -67,6 +68,7 @@ def choose_store(settings: Settings, shard: Shard | None = None) -> Checkpointed
     if not settings.store:
         folder = _folder(settings, shard)
         return JournalStore(folder, settings, shared=_shared_disk(settings, shard))
+
     address = postgresql_address(settings)
     from felixresp.storage.postgresql.store import PostgresStore  # noqa: PLC0415
 
@@ -90,13 +92,17 @@ def open_map(settings: Settings) -> StoredMap:
 
 
 def open_marker(settings: Settings) -> RestoreMarker:
-    """Return the marker of ``store``, or else ``dir``. A directory without a store gets
-    it before any other file. Raises StoreError."""
+    """Return the restore marker of ``store``, or else ``dir``. Raises StoreError.
+
+    A directory without a store is marked at once, before the store's files exist.
+    Otherwise a server could start on the empty store that an interrupted run leaves.
+    """
     if settings.store:
         address = postgresql_address(settings)
         from felixresp.storage.postgresql.restore_marker import MarkerRow  # noqa: PLC0415
 
         return MarkerRow(address)
+
     directory = _directory(settings)
     marker, lock = MarkerFile(directory), Lock(directory, Disk())
     try:
@@ -116,6 +122,7 @@ def _folder(settings: Settings, shard: Shard | None) -> Path:
         raise Sharded(settings.dir)
     if shard is None:
         return directory
+
     found = read_map(directory)
     if shard[:3] not in [row[:3] for row in found.shards]:
         msg = (
@@ -136,7 +143,7 @@ def _shared_disk(settings: Settings, shard: Shard | None) -> SharedDisk | None:
 
 
 def _directory(settings: Settings) -> Path:
-    if is_url(settings.dir):  # Do not echo it: it may hold a password.
+    if is_url(settings.dir):  # Do not echo the URL: it may hold a password.
         msg = "--dir takes a directory; a URL goes to --store"
         raise StoreError(msg)
     return Path(settings.dir)
@@ -150,6 +157,7 @@ def postgresql_address(settings: Settings) -> Address:
         raise StoreError(msg)
     if has_misplaced_password(settings.store):
         raise StoreError(_MISTYPED)
+
     try:
         # An optional dependency, and slow to import.
         from felixresp.storage.postgresql.connection.connecting import Address  # noqa: PLC0415

@@ -46,7 +46,8 @@ class Report(NamedTuple):
     keys: int
     rate: int  # Commands per second.
     cross_slot_s: int  # Unix time of the last request that broke a slot rule, or 0.
-    digest: str  # Of the users and settings, which all shards should share.
+    # A digest of the users and settings, which should be the same in all shards.
+    digest: str
     pruned: int  # The number of slots, once no key of another slot is stored; or 0.
 
 
@@ -54,8 +55,9 @@ class Survey(NamedTuple):
     shards: Sequence[Shard]  # Without their processes.
     running: Mapping[int, Sequence[Running]]  # By shard.
     machines: Mapping[Machine, bool]  # Whether each is alive.
-    clones: Sequence[Shard]  # Those that a split is making; they have no slots yet.
-    cloned: Sequence[int]  # Their primaries are to stop, so that the split can end.
+    clones: Sequence[Shard]  # New shards that a split is making; no slots yet.
+    # Shards that a split has cloned. Their primaries must stop, so that it can finish.
+    cloned: Sequence[int]
     # The nodes with a name, and the address of each one that is alive.
     names: Mapping[str, Machine | None] = MappingProxyType({})
     homes: Homes = MappingProxyType({})
@@ -73,7 +75,7 @@ class Survey(NamedTuple):
         }
 
     def unnamed(self) -> list[Machine]:
-        """The live nodes without a name, as all of earlier releases are."""
+        """The live nodes without a name. Nodes of earlier releases never have one."""
         named = set(self.names.values())
         return [at for at, alive in self.machines.items() if alive and at not in named]
 
@@ -95,11 +97,12 @@ class StoredMap(Protocol):
         ...
 
     async def save_homes(self, old: Homes, new: Homes) -> None:
-        """Unless another node has changed them meanwhile."""
+        """Replace the homes by ``new``, unless another node has changed ``old``."""
         ...
 
     async def report_unreachable(self, here: Machine, peers: Sequence[Machine]) -> None:
-        """For the surveys of the next few seconds."""
+        """Record that ``here`` gets no answer from ``peers``. Surveys show that for the
+        next few seconds."""
         ...
 
     async def survey(self) -> Survey: ...

@@ -63,12 +63,14 @@ class ChunkWriter:
         if table != self._table:
             self._table = table
             chunk += _TABLE.pack(_IS_TABLE, len(table)) + table.encode()
+
         for key, data in rows:
             if open_for_copy(self._place, table, key, data) is None:
                 self._skipped += 1
                 if self._skipped % _CHUNK_RECORDS == 0:
                     yield None
                 continue
+
             chunk += _RECORD.pack(_IS_RECORD, len(key), len(data))
             chunk += key
             chunk += data
@@ -97,7 +99,8 @@ def write_chunks(reader: Reader) -> Iterator[bytes | None]:
 
 
 class ChunkReader:
-    """Takes the inventory of a backup that passes by, as it cannot be read again."""
+    """Notes the payloads of a backup while it streams by, to tell which are missing.
+    The stream cannot be read a second time."""
 
     def __init__(self) -> None:
         self.inventory = PayloadInventory()
@@ -113,6 +116,7 @@ class ChunkReader:
                 at = name_at + _TABLE.unpack_from(chunk, at)[1]
                 self._table = chunk[name_at:at].decode("latin-1")
                 continue
+
             _, key_bytes, data_bytes = _RECORD.unpack_from(chunk, at)
             data_at = at + _RECORD.size + key_bytes
             key, at = chunk[at + _RECORD.size : data_at], data_at + data_bytes
@@ -130,7 +134,7 @@ class _Record(NamedTuple):
 
 @contextmanager
 def _open_backup(path: Path) -> Iterator[BinaryIO]:
-    """Yield the file, behind its head. Raises StoreError."""
+    """Yield the file, positioned after its header. Raises StoreError."""
     try:
         with path.open("rb") as file:
             if not file.seekable():
@@ -180,6 +184,7 @@ class BackupFile:
                     yield record.key, record.data
 
     def _check(self, file: BinaryIO) -> None:
+        """Verify the whole file, and note its tables and missing payloads."""
         count, inventory, tables = 0, PayloadInventory(), set()
         for record in self._records(file, ""):
             count += 1
@@ -189,6 +194,7 @@ class BackupFile:
                 state = open_record(location, record.key, record.data)
                 self.next_number = records.decode_state(state).next_number
             inventory.add(record.table, record.key, record.data[: -records.CHECK_BYTES])
+
         end_at = file.tell() - _END.size
         file.seek(end_at)
         _, counted, check = _END.unpack(file.read(_END.size))
@@ -196,6 +202,7 @@ class BackupFile:
             raise self._damaged(end_at)
         if file.read(1):
             raise self._damaged(end_at + _END.size)
+
         refuse_unknown_tables(str(self._path), tables)
         self.missing = inventory.missing()
 

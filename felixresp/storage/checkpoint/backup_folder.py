@@ -28,7 +28,7 @@ def backup_files(folder: Path) -> list[Path]:
 
 
 def new_files(folder: Path, count: int) -> list[Path]:
-    """By shard, names that no file in the folder has."""
+    """Return a file name for each shard that no file in the folder has yet."""
     found = (_FILE.fullmatch(path.name) for path in folder.iterdir())
     number = max((int(match[1]) for match in found if match), default=0) + 1
     return [folder / f"shard-{id_}.{number}.backup" for id_ in range(count)]
@@ -45,14 +45,15 @@ def encode_index(files: Sequence[Path]) -> bytes:
 
 
 def read_index(folder: Path) -> list[Path]:
-    """The files, by shard. Raises StoreError."""
+    """Return the backup's files, in the order of their shards. Raises StoreError."""
     path = folder / INDEX
     try:
         found = json.loads(path.read_bytes())
         refuse_unknown(found["format"], _FORMAT, str(path))
         files = [folder / row["file"] for row in found["shards"]]
         valid = 0 < len(files) <= SHARDS_MAX and len(set(files)) == len(files)
-        # A shard would drop the keys of a file that is not its own.
+        # Each file must be listed for its own shard and slots: a shard that is restored
+        # from another's file would drop those keys.
         valid = valid and json.loads(encode_index(files)) == found
         valid = valid and all(
             file.name.startswith(f"shard-{id_}.") for id_, file in enumerate(files)
@@ -62,6 +63,7 @@ def read_index(folder: Path) -> list[Path]:
         raise StoreError(msg) from None
     except (ValueError, LookupError, TypeError):
         valid = False
+
     if not valid:
         msg = f"{path} is damaged: use another backup"
         raise Corrupt(msg)

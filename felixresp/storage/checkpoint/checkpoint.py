@@ -5,8 +5,8 @@ time; before a command changes a value, or an entry of a large group, the engine
 it for the snapshot. A thread writes everything, with the position, atomically. If that
 fails, the data is marked dirty again for the next checkpoint.
 
-Reading stays only so far ahead of writing, and what is written is let go of, so that a
-checkpoint needs no second copy of the data in memory.
+Only a limited number of slices may wait for the writer, and written slices are freed,
+so that a checkpoint needs no second copy of the data in memory.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ from felixresp.system.base_loop import drop_tracebacks
 from felixresp.system.out_of_memory import describe_error
 
 _SLICE = 400  # Records per slice: about a millisecond of work.
-_DROPPED_PER_SLICE = 4000  # Dropped values handled in the same time.
-_RECORD_BYTES = 512  # Packing so much of a collection counts as one record.
+_DROPPED_PER_SLICE = 4000  # Also about a millisecond of work.
+_RECORD_BYTES = 512  # This many bytes of a value count as one record of a slice.
 _CATCH_UP_SLICES = 10  # Slices read at once when the checkpoint is behind.
 _AHEAD = 64  # Slices that may wait for the writer.
 _PAUSE_S = 0.001
@@ -100,27 +100,37 @@ class Checkpoint:
     ) -> None:
         """Start the snapshot. ``dropped`` is carried over from a failed checkpoint."""
         self.state = state
-        # Cleared only after a complete write, as the thread could die in any way.
+        # A checkpoint counts as failed until its write has completed, because the
+        # writer thread could die in any way.
         self.failure: WriteFailed | None = WriteFailed("the checkpoint was cut short")
         self.garbage_left = False
-        self.is_urgent = False  # The journal grows faster, or space is low.
+        # Set if the journal grows fast, space is low or the last checkpoint failed. The
+        # writer then avoids the small commits that keep the journal's fsyncs short.
+        self.is_urgent = False
+
         self._keyspace = keyspace
         self._image = image
+
         self._slices: deque[list[ValueSnapshot]] = deque()  # Read, and not written.
-        # The next slice. Its last value is incomplete while there are ``_unread``.
+        # The slice that is being read. While ``_unread`` has readers, its last value is
+        # incomplete.
         self._slice: list[ValueSnapshot] = [
             PopsSnapshot(keyspace.ledger.unconfirmed_pops)
         ]
-        # Groups and schedules, which may take more than one slice.
+        # Readers of groups and schedules, which may take more than one slice.
         self._unread: list[SnapshotReader | PageReader] = []
+
         self._complete = self._cancelled = False
         self._read_error: Exception | None = None
         self._hurry = Event()
         self._thread: Thread | None = None
+
         self._dropped_values = keyspace.ledger.begin_snapshot()
         self._slice.append(keyspace.scripts.snapshot())
-        self._awaiting_outcome = [*self._slice]  # Those that must learn of the outcome.
-        # The keys of all but streams, by database: enough to mark them dirty again.
+        # The snapshots that must be told whether the write succeeded.
+        self._awaiting_outcome = [*self._slice]
+        # The keys of the values other than streams, by database. A key is enough to
+        # mark its value dirty again after a failure.
         self._keys: defaultdict[int, list[bytes]] = defaultdict(list)
         self._dropped = [*dropped]  # (number, has parts)
 
@@ -138,13 +148,18 @@ class Checkpoint:
         the writer must catch up first."""
         if self._read_error is not None:
             raise self._read_error
-        if self.started and not self.running:  # It failed, and gives the values back.
+
+        # The writer has failed, so nothing will take the slices. give_back() marks
+        # their values dirty again.
+        if self.started and not self.running:
             self._slices.clear()
+
         if not self._complete and len(self._slices) < _AHEAD:
             try:
                 self._read_slice()
             except Exception as error:
-                # A value may be in neither this checkpoint nor the next.
+                # The value that was being read may now be in neither this checkpoint
+                # nor the next, so this one must never complete.
                 self._read_error = error
                 raise
         return self._complete or len(self._slices) >= _AHEAD
@@ -153,6 +168,7 @@ class Checkpoint:
         if self._dropped_values:
             self._note_dropped()
             return
+
         budget, complete = _SLICE, False
         while budget > 0 and not complete:
             if self._unread:
@@ -164,24 +180,30 @@ class Checkpoint:
                 budget -= self._add(value)
             else:
                 complete = True
+
         ready, self._slice = self._slice, []
         if self._unread:
+            # The last value is not fully read, so it moves on to the next slice.
             self._slice.append(ready.pop())
         if ready:
             self._slices.append(ready)
-        self._complete = complete  # Last, as the writer ends when it sees this.
+        # Set this after queueing the slice. Otherwise the writer could see it, stop,
+        # and commit a checkpoint that lacks the last slice.
+        self._complete = complete
 
     def _add(self, value: StreamSnapshot | CollectionSnapshot | String) -> int:
         """Add a value to the slice; return as how many records it counts."""
         self._slice.append(value)
         if type(value) not in (String, CollectionSnapshot):
             self._awaiting_outcome.append(value)
+
         if isinstance(value, StreamSnapshot):
             self._load_pinned(value.stream, value.dropped_nodes)
             self._unread += [g.rest for g in value.groups if g.rest is not None]
             self._unread += [value.schedule.rest] if value.schedule else []
             pending = sum(len(group.pending) for group in value.groups)
             return 1 + len(value.nodes) + len(value.dropped_nodes) + pending
+
         self._keys[value.db].append(value.key)
         if isinstance(value, ListSnapshot):
             self._load_pinned(value.value, value.removed_chunks)
@@ -246,7 +268,7 @@ class Checkpoint:
         """Complete the checkpoint synchronously. Check ``failure`` afterwards."""
         self._hurry.set()
         if not self.started:
-            while self._dropped_values:  # They are written first.
+            while self._dropped_values:  # The write begins with their deletions.
                 self.read_slice()
             self._write(self.values())
         while self.running:
@@ -274,6 +296,7 @@ class Checkpoint:
                     and snapshot.node.payload is snapshot.payload
                     and snapshot.node not in dropped
                 ]
+
         self._keyspace.ledger.cache.stored(stored)
 
     def give_back(self) -> Sequence[tuple[int, bool]]:
@@ -282,7 +305,8 @@ class Checkpoint:
         The next checkpoint stores their state at that time, so data deleted meanwhile
         takes no disk space.
         """
-        deque(self.values(), maxlen=0)
+        deque(self.values(), maxlen=0)  # Read the rest, so that every value is noted.
+
         ledger = self._keyspace.ledger
         for value in self._awaiting_outcome:
             if isinstance(value, ScriptsSnapshot):
@@ -291,7 +315,9 @@ class Checkpoint:
                 value.restore_unstored()
             elif isinstance(value, StreamSnapshot) and ledger.holds(value.stream):
                 value.stream.restore_unstored(value)
-        # A value that was renamed or replaced has changed, and so is dirty already.
+
+        # A value that was renamed or replaced since the snapshot is not found by its
+        # key, but that change has made it dirty already.
         for db, keys in self._keys.items():
             for key in keys:
                 if (original := self._keyspace.databases[db].get(key)) is not None:
@@ -316,16 +342,20 @@ class Checkpoint:
                 self.state, values, self._dropped, self._pause
             )
         except WriteFailed as exc:
-            drop_tracebacks(exc)  # Their frames hold the error, and this snapshot.
+            # The tracebacks' frames refer to the error and to this snapshot: a
+            # reference cycle.
+            drop_tracebacks(exc)
             self.failure = exc
         else:
             self.failure = None
-            # Free them in slices, between which the event loop can take the GIL.
+            # Free these long lists in steps, so that the event loop can take the GIL in
+            # between.
             lists: list[list[Any]] = [self._dropped, *self._keys.values()]
             for written in lists:
                 while written:
                     del written[-_SLICE:]
 
     def _pause(self) -> bool:
-        """Yield the GIL and the disk to the event loop for a moment."""
+        """Yield the GIL and the disk to the event loop for a moment, unless somebody
+        waits for the checkpoint. Return whether the checkpoint may take its time."""
         return not (self._hurry.wait(_PAUSE_S) or self.is_urgent)

@@ -29,11 +29,12 @@ _THROTTLE_S: Final = 0.02  # Throttle: a commit's wait for a late checkpoint.
 # _FAR_BEHIND times its limit.
 _LATE_MS_MAX: Final = 2000
 _FAR_BEHIND: Final = 2
-# Each multiple of this many dirty keys defers a checkpoint by checkpoint-bytes.
+# Every _MANY_KEYS dirty keys defer a checkpoint by another checkpoint-bytes.
 _MANY_KEYS: Final = 4096
 _DIRTY_KEYS_MAX: Final = (LATER_MAX - 1) * _MANY_KEYS
 
-# Compactions of delta logs advance by this much for each checkpoint, in such slices.
+# In the background, the compaction of large collections' deltas copies at most
+# _COMPACTED_BYTES for each checkpoint, and _COMPACTED_PAGES pages in one step.
 _COMPACTED_BYTES: Final = 4 * 1024 * 1024
 _COMPACTED_PAGES: Final = 32
 
@@ -62,7 +63,7 @@ class Journal(Protocol):
         ...
 
     def has_room(self, size_bytes: int) -> bool:
-        """Tell whether a checkpoint may write so much more, out of any reserve."""
+        """Tell whether a checkpoint may write this much more, even from the reserve."""
         ...
 
     def make_room(self) -> bool:
@@ -107,33 +108,44 @@ class Checkpointer:
         statistics: Statistics,
     ) -> None:
         self.failing = ""  # Why the last checkpoint failed; empty if it did not.
-        self.postponed = False  # The database is being copied: wait while possible.
-        self.held = False  # A backup chooses when the next one begins.
-        # Called once when the running one ends: with its state, or None if it failed.
+        # A rewrite is copying the database, so checkpoints wait as long as they can.
+        self.postponed = False
+        self.held = False  # A backup chooses when the next checkpoint begins.
+        # Called once when the running checkpoint ends: with its state, or with None if
+        # it failed.
         self.on_end: Callable[[State | None], None] | None = None
-        self.eager = False  # Store the compactions of delta logs without delay.
+        # A rewrite is requested, so compacted deltas are stored without delay.
+        self.eager = False
+
         self._keyspace = keyspace
         self._image = image
         self._journal = journal
         self._limits = limits
         self._statistics = statistics
+
         self._checkpoint: Checkpoint | None = None
         self._stored_bytes = 0  # Journal bytes covered by the last checkpoint.
-        self._snapshot_bytes = 0  # Journal bytes when the running one began.
+        self._snapshot_bytes = 0  # Journal bytes when the running checkpoint began.
         self._now_ms = 0
         self._floor_bytes = 0  # Cheap lower bound of _limit_bytes.
+
         self._due_ms: int | None = None
         self._retry_ms: int | None = None
-        self._just_failed = False  # Since the last step, whose time may be long past.
-        self._late_since_ms: int | None = (
-            None  # When the running checkpoint became late.
-        )
+        # A checkpoint has failed since the last advance(). _now_ms may be long out of
+        # date then, so the next advance() restarts the retry delay.
+        self._just_failed = False
+        # Since when writers have been throttled for a checkpoint that is late.
+        self._late_since_ms: int | None = None
         self._requested = False  # Another checkpoint is to follow the running one.
-        # Carried over from a failed one.
+
+        # The dropped values of a failed checkpoint, which the next one must delete.
         self._dropped: Sequence[tuple[int, bool]] = ()
         self._garbage_left = False
-        self._compacted_bytes = 0  # Copied in the background since the last snapshot.
-        self._forget_failures()  # The statistics outlive a reload.
+        # What background compaction has copied since the last snapshot.
+        self._compacted_bytes = 0
+
+        # The statistics outlive a reload of the store, and may still show old failures.
+        self._forget_failures()
 
     def write_now(self, state: State) -> bool:
         """Write a checkpoint in recovery; return False if there is no space for it.
@@ -146,6 +158,7 @@ class Checkpointer:
             checkpoint.free_nodes()
             self._garbage_left, self._dropped = checkpoint.garbage_left, ()
             return True
+
         if not checkpoint.failure.lacks_space:
             raise checkpoint.failure
         self._dropped = checkpoint.give_back()
@@ -153,7 +166,8 @@ class Checkpointer:
         return False
 
     def inherit(self, dropped: Sequence[tuple[int, bool]]) -> None:
-        """Have the next checkpoint delete these values too; see ``Checkpoint``."""
+        """Have the next checkpoint delete these values, given as (number, has
+        parts)."""
         self._dropped = dropped
 
     @property
@@ -167,7 +181,7 @@ class Checkpointer:
 
     @property
     def can_begin(self) -> bool:
-        """Whether one could begin now, once every change is submitted."""
+        """Whether a checkpoint could begin now, once every change is submitted."""
         if self._journal.behind or self._keyspace.ledger.abandoned:
             return False
         return not (self.running or self.postponed)
@@ -189,24 +203,31 @@ class Checkpointer:
     def due(self) -> bool:
         if self._journal.behind or self._keyspace.ledger.abandoned:
             return False
+
+        # A rewrite or a backup wants checkpoints to wait: start one only if the journal
+        # cannot go on without it.
         if self.postponed or (self.held and self._retry_ms is None):
             limits = self._limits
             late_bytes = limits.journal_max_bytes
             if self.postponed:
                 late_bytes = min(LATER_MAX * limits.checkpoint_bytes, late_bytes // 2)
             return self._journal.urgent or self.tail_bytes >= late_bytes
+
         if self._retry_ms is not None:
             return self._retry_ms <= self._now_ms
         if self._requested or self._journal.urgent:
             return True
-        tail_bytes = self.tail_bytes  # Rarely near the limit: try the cheap test first.
+
+        # The journal is rarely near the limit, so test the cheap lower bound first.
+        tail_bytes = self.tail_bytes
         if tail_bytes >= self._floor_bytes and tail_bytes >= self._limit_bytes:
             return True
         return self._due_ms is not None and self._due_ms <= self._now_ms
 
     @property
     def imminent(self) -> bool:
-        """Whether one is due and has changes to store; else it may wait for ever."""
+        """Whether a checkpoint is due and has changes to store. One without changes can
+        be due and yet never begin."""
         return self.tail_bytes > 0 and self.due
 
     @property
@@ -228,11 +249,13 @@ class Checkpointer:
             # The whole delay must pass: it shows whether freed disk space stays free.
             self._retry_ms = now_ms + _RETRY_MS
         self._just_failed = False
+
         limits = self._limits
         self._floor_bytes = min(limits.checkpoint_bytes, limits.journal_max_bytes // 2)
         checkpoint = self._checkpoint
         if checkpoint is None:
             return self._start_if_due(now_ms, all_submitted=all_submitted)
+
         statistics = self._statistics
         if statistics.checkpoint_began_ms < 0:
             statistics.checkpoint_began_ms = now_ms
@@ -242,6 +265,7 @@ class Checkpointer:
             or self._journal.low_on_space
             or bool(self.failing)
         )
+
         if not checkpoint.read_slice():
             return 0
         if not checkpoint.started:
@@ -259,16 +283,20 @@ class Checkpointer:
         has_room = not low_on_space or self._journal.has_room(_COMPACTED_BYTES)
         if has_room and not (self.failing or self.due) and self._compact():
             return 0
+
         unstored = self.tail_bytes or self._compacted_bytes
         if not (unstored or self._garbage_left or self._requested):
             return _RETRY_MS if low_on_space or self._journal.behind else None
+
         if self._due_ms is None:
             wait_ms = 0 if self._garbage_left else self._limits.checkpoint_seconds
             self._due_ms = now_ms + wait_ms * 1000
-        # An idle server would take half a minute for each 4 MiB of a compaction.
+        # Store compacted deltas at once if the server is idle or a rewrite waits.
+        # Otherwise each 4 MiB of a compaction would wait for checkpoint-seconds.
         hasten = self._compacted_bytes > 0 and (self.eager or not self.tail_bytes)
         if hasten or (low_on_space and self.tail_bytes):
             self._due_ms = now_ms
+
         if all_submitted and self.due:
             self.begin()
             return 0
@@ -277,8 +305,10 @@ class Checkpointer:
         return _POLL_MS
 
     def _compact(self) -> bool:
-        """Advance the compaction of collections, which may get no more writes to do
-        that. Return whether there was work."""
+        """Advance the compaction of large collections; return whether there was work.
+
+        Writes to a collection advance it too, but they may have stopped.
+        """
         maintenance, before = self._keyspace.ledger.maintenance, self._compacted_bytes
         for _ in range(_COMPACTED_PAGES):
             if maintenance.compacting and self._compacted_bytes < _COMPACTED_BYTES:
@@ -308,7 +338,7 @@ class Checkpointer:
         )
 
     def hasten(self) -> None:
-        """Do not wait for checkpoint-seconds to store what the journal has."""
+        """Make a checkpoint due now, if the journal has anything to store."""
         if self.tail_bytes:
             self._due_ms = self._now_ms
 
@@ -317,7 +347,8 @@ class Checkpointer:
         self._requested = True
 
     def ask(self) -> None:
-        """Request a checkpoint: now, or after the running one, copy or hold."""
+        """Begin a checkpoint now, or else once the running checkpoint, the rewrite or
+        the backup that is in its way has ended."""
         if self._checkpoint is None and not (self.postponed or self.held):
             self.begin()
         else:
@@ -350,44 +381,57 @@ class Checkpointer:
             self._end_checkpoint()
 
     def cancel(self) -> None:
-        """The keyspace is given up, and with it the running checkpoint."""
+        """Cancel the running checkpoint, because the keyspace is being discarded."""
         if self._checkpoint is not None:
             self._checkpoint.cancel()
 
     def _end_checkpoint(self) -> None:
+        """Act on the outcome of the checkpoint whose writer has ended."""
         checkpoint = self._checkpoint
         assert checkpoint is not None
         if checkpoint.failure is not None:
-            # If this raises, no later checkpoint may begin: it would lack these values.
+            # Do this before clearing _checkpoint. If it raises, no later checkpoint may
+            # begin: it would lack these values, and yet discard the journal that has
+            # them.
             self._dropped = checkpoint.give_back()
+
         self._checkpoint = self._due_ms = None
         self._statistics.checkpoint_began_ms = -1
         on_end, self.on_end = self.on_end, None
         if on_end is not None:
             on_end(checkpoint.state if checkpoint.failure is None else None)
+
         if checkpoint.failure is not None:
             self._schedule_retry(checkpoint.failure)
             return
+
         self._forget_failures()
         self._late_since_ms = None
         self._statistics.checkpoints += 1
         self._garbage_left = checkpoint.garbage_left
         self._stored_bytes = self._snapshot_bytes
+
+        # Only now that the checkpoint is durable may its nodes be evicted and the
+        # journal before it be discarded. Any earlier, they were the only copies.
         checkpoint.free_nodes()
         self._journal.forget(checkpoint.state)
         self._journal.recheck_space()
 
     def _schedule_retry(self, failure: WriteFailed) -> None:
-        """Schedule a retry. Record the failure, unless the retry has more space."""
+        """Request another checkpoint: at once if space could be freed for it, otherwise
+        after a delay, and with the failure recorded."""
         self._requested = True
-        with suppress(StoreError):  # If so, the retry fails too and reports why.
+        # If the database cannot be reopened, the retry fails too and reports why.
+        with suppress(StoreError):
             self._image.renew()
         if failure.lacks_space and self._journal.make_room():
             return
+
         self.failing = str(failure)
         self._retry_ms = self._now_ms + _RETRY_MS
         self._just_failed = True
         self._journal.recheck_space()
+
         is_full = failure.lacks_space and self._journal.low_on_space
         is_shortage = is_full or NO_MEMORY in self.failing
         self._statistics.checkpoint_error = "" if is_shortage else self.failing

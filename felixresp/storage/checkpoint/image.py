@@ -97,23 +97,26 @@ def names_under(prefix: bytes) -> Sequence[str]:
 
 
 def refuse_unknown_tables(place: str, names: Iterable[str]) -> None:
-    """Check the tables that have records. A copy would drop those of an unknown one."""
+    """Raise LaterRelease if any of these tables, which have records, is unknown. A copy
+    of the database would silently drop its records."""
     if unknown := set(names).difference(NAMES):
         raise LaterRelease(place, str(UnknownTag(min(unknown), "table")))
 
 
-# Lets clients run, and tells whether the checkpoint may take its time.
+# Called by the writer thread between records. It lets clients run, and returns whether
+# the checkpoint may take its time.
 Pause = Callable[[], bool]
 
 
 class WriteFailed(Exception):
     """The transaction was not committed, or PostgreSQL did not confirm it.
 
-    So the next checkpoint also deletes what this one may have written, if it has been
-    removed by then.
+    The records may therefore have been stored after all. So the next checkpoint also
+    deletes those whose data has been removed from memory by then.
     """
 
-    next_step = "free some space and start again"  # Empty if the message has one.
+    # Advice that is appended to the message; empty if the message already has some.
+    next_step = "free some space and start again"
     lacks_space = False  # More disk space may help.
 
 
@@ -150,7 +153,10 @@ class Reader:
 
     @contextmanager
     def decoding(self) -> Iterator[None]:
-        """A verified record that cannot be decoded was written that way."""
+        """Raise LaterRelease for a decoding error in the block.
+
+        The record's checksum was right, so it is not damaged: its format is unknown.
+        """
         try:
             yield
         except (struct.error, BadPayload, LookupError, TypeError, ValueError) as exc:
@@ -159,7 +165,8 @@ class Reader:
 
     @contextmanager
     def joining(self) -> Iterator[None]:
-        """Records that do not fit each other are damage: one is lost or outdated."""
+        """Raise Corrupt if records that the block combines do not fit each other, since
+        one of them is then lost or outdated."""
         try:
             yield
         except UnknownTag:
@@ -178,7 +185,8 @@ def open_record(place: str, key: bytes, data: bytes) -> bytes:
 
     Raises Corrupt, or StoreError for an unknown version.
     """
-    # First, as the version may be what is damaged.
+    # Verify the checksum first, or a damaged version byte would look like a later
+    # release.
     if not data or not records.checksum_ok(key, data):
         raise records.damaged(place, key)
     if not records.is_known(data[0]):
@@ -191,8 +199,10 @@ def _place_of(place: str, key: bytes) -> str:
 
 
 def open_for_copy(place: str, name: str, key: bytes, data: bytes) -> bytes | None:
-    """Open a record of the table ``name``, or return None for a damaged payload: see
-    missing_payloads.py."""
+    """Like open_record(), but return None for a damaged record of ``payloads``.
+
+    A copy leaves such a payload out, and reports its entries as missing.
+    """
     try:
         return open_record(place, key, data)
     except Corrupt:
@@ -218,17 +228,21 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
                 streams[key] = value
             elif isinstance(value, Collection):
                 collections[key] = value
+
         with reader.joining():
             _load_collections(reader, collections)
         for collection in collections.values():
             keyspace.recount(collection)
+
         _load_pops(reader, keyspace)
         for _, data in reader.rows("scripts"):
             keyspace.scripts.restore(decode_script(data, 1)[0])
+
         _load_nodes(reader, streams)
         _load_producers(reader, streams)
         _load_schedules(reader, streams)
         _load_unique(reader, streams)
+
         groups = _load_groups(reader, streams)
         _load_windows(reader, groups, -keyspace.ledger.wall_ahead_ms)
         _fill_groups(reader, groups, b"", -keyspace.ledger.wall_ahead_ms)
@@ -249,7 +263,7 @@ def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
 
 
 def _require_all_records(reader: Reader, group: Group) -> None:
-    """Raise Corrupt unless an evicted group has all the records that it left."""
+    """Raise Corrupt if a group has fewer records than when it was evicted."""
     if (counts := group.evicted_counts) is None:
         return
     at_eviction = counts.consumers, counts.owed, counts.letters
@@ -310,6 +324,7 @@ def _load_nodes(reader: Reader, streams: dict[bytes, Stream]) -> None:
             nodes = stream.nodes if stream is not None else []
         node = decode(key[8:], data)
         nodes.append(node)
+
     for stream in streams.values():
         stream.length = sum([node.live for node in stream.nodes])
 
@@ -353,6 +368,7 @@ def _load_groups(reader: Reader, streams: dict[bytes, Stream]) -> dict[bytes, Gr
             number = int.from_bytes(key[8:], "big")
             group = records.decode_group(stream, number, data)
             stream.groups[group.name] = groups[key] = group
+
     with reader.joining():
         for key, data in reader.rows("masks"):
             if (owner := groups.get(key[:16])) is not None:
@@ -378,11 +394,13 @@ def _fill_groups(
             consumer.seen_ms = shift(consumer.seen_ms, by_ms)
             consumer.active_ms = shift(consumer.active_ms, by_ms)
             restore_consumer(group, consumer)
+
     for key, data in reader.rows("dead", prefix):
         if (group := groups.get(key[:16])) is not None:
             letter, history, listed = records.decode_dead(data)
             letter, history = shift_letter(letter, by_ms), shift_history(history, by_ms)
             restore_letter(group, letter, history, listed=listed)
+
     # One group at a time, as records take more memory than the claims made of them.
     unrestored = dict(groups)
     for owner, rows in groupby(reader.rows("pending", prefix), lambda row: row[0][:16]):
@@ -393,7 +411,8 @@ def _fill_groups(
 
 
 def _decode_pending(rows: Rows, by_ms: int) -> dict[EntryID, PendingRecord]:
-    """Entries that were delivered together share one record, as they did before."""
+    """Decode a group's pending records. To save memory, consecutive entries with equal
+    records, as those of one delivery have, share one object."""
     found: dict[EntryID, PendingRecord] = {}
     last = None
     for key, data in rows:
@@ -416,6 +435,7 @@ def write(
         writer.delete("values", records.stream_key(number))
         if has_parts:
             writer.mark_garbage(records.stream_key(number))
+
     for value in values:
         if isinstance(value, StreamSnapshot):
             _write_stream(writer, value)
@@ -431,10 +451,14 @@ def write(
 
 
 def _in_order(keys: Iterable[_Key]) -> Iterable[_Key]:
-    """Sort keys, if they are many. Each commit of a large checkpoint copies the pages
-    that it changes, so in any other order a page is copied over and over."""
+    """Sort the keys if there are many.
+
+    Each commit of a large checkpoint copies the pages that it changes, so in any other
+    order the same page would be copied over and over.
+    """
     if isinstance(keys, Sized) and len(keys) <= _RUN:
         return keys
+    # Sort short runs and merge them, because one long sort would hold the GIL.
     rest = iter(keys)
     return heapq.merge(*iter(lambda: sorted(islice(rest, _RUN)), []))
 
@@ -475,23 +499,28 @@ def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
     number = stream.number
     own_key = records.stream_key(number)
     writer.put("values", own_key, records.encode_value(stream))
+
     # Delete dropped nodes first: a new one may start at the same ID. The keys equal
     # node_key()'s, but are built faster.
     for dropped in stream.dropped_nodes:
         key = own_key + pack_id(dropped.first)
         writer.delete("nodes", key)
         writer.delete("payloads", key)
-    if stream.schedule is not None:  # Between the two, as it shares the payloads.
+    # Schedule nodes share the table of payloads. Writing the schedule here keeps all
+    # deletions of payloads before all puts.
+    if stream.schedule is not None:
         _write_schedule(writer, own_key, stream.schedule)
     for node in stream.nodes:
         key = own_key + pack_id(node.first)
         writer.put("nodes", key, records.encode_node(node))
         _write_payload(writer, key, node)
+
     _write_cron(writer, own_key, stream)
     if stream.producers is not None:
         _write_producers(writer, stream.stream, stream.producers)
     if stream.unique is not None:
         _write_unique(writer, own_key, stream.unique)
+
     for dropped_number in stream.dropped_groups:
         key = records.group_key(number, dropped_number)
         writer.delete("groups", key)

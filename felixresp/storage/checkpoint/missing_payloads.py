@@ -66,7 +66,7 @@ class PayloadInventory:
         self._present = bytearray()
 
     def add(self, table: str, key: bytes, record: bytes) -> None:
-        """Note a verified record. Those of one table come in the order of keys."""
+        """Note a verified record. Each table's records must come in key order."""
         if table == "payloads":
             self._present += _KEY.pack(key)
         elif table in _CONTENTS:
@@ -81,15 +81,18 @@ class PayloadInventory:
         """Return what is missing, once all records were added."""
         found = []
         for table, references in self._references.items():
+            # Both sequences are in key order, so walk them side by side.
             keys = (key for (key,) in _KEY.iter_unpack(self._present))
             present = next(keys, None)
             for key, last, live in _REFERENCE.iter_unpack(references):
                 while present is not None and present < key:
                     present = next(keys, None)
-                # A dropped value leaves records behind for a while.
+                # A reference without an owner is garbage of a dropped value that is not
+                # deleted yet.
                 if present != key and live and (owner := self._owners.get(key[:8])):
                     ids = unpack_id(key[8:]), unpack_id(last)
                     found.append(MissingPayload(*owner, table, *ids, live))
+
         return found
 
 

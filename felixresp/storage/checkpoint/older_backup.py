@@ -1,6 +1,7 @@
 """Keep a backup that an incomplete one is about to replace.
 
-It may have the only copy of the damaged entries, and a nightly job would overwrite it.
+The older backup may have the only copy of the damaged entries, and a nightly job would
+otherwise overwrite it.
 """
 
 from __future__ import annotations
@@ -25,16 +26,21 @@ def keep_older(path: Path, missing: Sequence[MissingPayload]) -> Path | None:
     return where to. Raises OSError."""
     if not missing:
         return None
+
     try:
         files = read_index(path) if path.is_dir() else [path]
         missing_before = [each for file in files for each in BackupFile(file).missing]
-    except StoreError:  # There is none that could be restored.
+    except StoreError:  # No usable backup is there, so there is nothing to keep.
         return None
     if _identities(missing) <= _identities(missing_before):
         return None
+
     name = str(path / _NAME) if path.is_dir() else f"{path}.{_NAME}"
     names = chain([name], (f"{name}-{number}" for number in count(2)))
     target = Path(next(each for each in names if not os.path.lexists(each)))
+
+    # Copy under a temporary name, and rename only after the fsyncs. Otherwise a crash
+    # could leave a partial copy under the name of a complete one.
     unfinished = Path(f"{name}.unfinished")
     _remove(unfinished)
     try:
@@ -48,6 +54,7 @@ def keep_older(path: Path, missing: Sequence[MissingPayload]) -> Path | None:
         unfinished.rename(target)
     finally:
         _remove(unfinished)
+    # The copy's name must be durable before the caller replaces the original.
     sync_directory(target.absolute().parent)
     return target
 

@@ -1,8 +1,9 @@
 """A standby's counterpart of the primary's checkpoint: a snapshot that is not written.
 
-Replay arrives at the primary's data, but not always at its records. A list may have
-other chunks, and idempotent IDs other numbers; a few times are stored but not
-journaled. These are read from the stored checkpoint, for the values that it changed.
+Replay gives a standby the same data as the primary, but not always the same records: a
+list may be split into other chunks, idempotent IDs may have other numbers, and a few
+timestamps are stored but not journaled. So the standby reads these from the primary's
+checkpoint, for the values that the checkpoint changed.
 """
 
 from __future__ import annotations
@@ -33,15 +34,21 @@ class Stored(Protocol):
 
 
 class Shadow:
-    """Takes the snapshot at once. ``dropped`` is as for a Checkpoint."""
+    """Reads the whole snapshot when it is created. ``dropped`` has the deletions that
+    are carried over from the last checkpoint, as (number, has parts)."""
 
     def __init__(self, keyspace: Keyspace, dropped: Sequence[tuple[int, bool]]) -> None:
-        self.changes_since: list[Change] = []  # Replay adds them.
-        self.dropped: list[tuple[int, bool]] = []  # For the next one, after adopt().
+        # The changes replayed since the snapshot; the caller appends them.
+        self.changes_since: list[Change] = []
+        # Filled by adopt(): values whose records the next checkpoint must delete.
+        self.dropped: list[tuple[int, bool]] = []
         self._keyspace = keyspace
-        # Only writing needs these two, and replies that wait: a standby has neither.
+
+        # A Checkpoint uses these two only to write, and to load nodes for unsent
+        # replies. A standby does neither.
         image, state = cast(Image, None), cast(State, None)
         self._checkpoint = Checkpoint(keyspace, image, state, dropped)
+
         self._lists: list[ListValue] = []
         self._streams: list[StreamSnapshot] = []
         for value in self._checkpoint.values():
@@ -55,13 +62,18 @@ class Shadow:
                 self._lists.append(value.value)
 
     def give_back(self) -> Sequence[tuple[int, bool]]:
-        """The primary's checkpoint was not stored; see ``Checkpoint.give_back``."""
+        """Mark the values dirty again, because the primary's checkpoint was not stored.
+        Return the dropped values, for the next one."""
         return self._checkpoint.give_back()
 
     def adopt(self, stored: Stored) -> list[Change]:
-        """The primary's checkpoint was stored. Return the changes to apply again, to
-        what was read from it."""
+        """Take over the records of the primary's checkpoint, now that it is stored.
+
+        That sets the reloaded values back to the time of the snapshot. Returns their
+        later changes, which the caller must apply again.
+        """
         self._checkpoint.free_nodes()
+
         streams = self._streams
         self._clear_pops(stored, self._unconfirmed)
         reloaded = self._reload_lists(stored, self._lists)
@@ -69,6 +81,7 @@ class Shadow:
         groups = [group for stream in streams for group in stream.groups]
         _read_pause_times(stored, groups)
         _read_seen_times(stored, groups)
+
         kinds = Edited, *PRODUCER_CHANGES
         changes = self.changes_since if reloaded else ()
         return [c for c in changes if type(c) in kinds and c.target in reloaded]
@@ -80,7 +93,9 @@ class Shadow:
         for key, data in stored.get("values", list(by_key)):
             value, body = by_key[key], records.value_body(data)
             if not self._keyspace.ledger.holds(value):
-                if is_chunked(body):  # It may have had no chunks here.
+                # The list is dropped. The primary stored chunks for it, which must be
+                # deleted even if it had none on this standby.
+                if is_chunked(body):
                     self.dropped.append((value.number, True))
             elif is_chunked(body) or value.has_parts():
                 value.release()
@@ -88,10 +103,12 @@ class Shadow:
                 reloaded.add(value)
                 if is_chunked(body):
                     chunked[key] = value
+
         for key, data in stored.under("chunks", list(chunked)):
             chunked[key[:8]].load_row("chunks", key[8:], data[1:])
         for value in chunked.values():
             value.loaded()
+
         for each in reloaded:
             self._keyspace.recount(each)
         return reloaded
@@ -104,6 +121,7 @@ class Shadow:
             for each in snapshots
             if each.producers and self._keyspace.ledger.holds(each.stream)
         }
+
         found: dict[bytes, Producers] = {}
         for key, data in stored.get("producers", list(streams)):
             stream = streams[key]
@@ -114,7 +132,11 @@ class Shadow:
         return {streams[key] for key in found}
 
     def _clear_pops(self, stored: Stored, unconfirmed: PopsSnapshot) -> None:
-        """A checkpoint may lack a pop before a frame clears it."""
+        """Clear the unconfirmed pops that the primary's checkpoint lacks.
+
+        The primary may leave out a confirmed pop before any frame says that it is
+        cleared.
+        """
         numbers = {records.stream_key(p.number): p.number for _, p in unconfirmed.pops}
         for key, _ in stored.get("transit", list(numbers)):
             del numbers[key]
@@ -129,11 +151,12 @@ def _read_pause_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:
         for group in (snapshot.group for snapshot in snapshots)
         if group.paused
     }
+
     for key, data in stored.get("groups", list(paused)):
         group = paused[key]
         decoded = records.decode_group(group.stream, 0, data)
         group.paused_ms = decoded.paused_ms
-        decoded.limits = None  # They refer back to it.
+        decoded.limits = None  # Break the cycle: the limits refer to their group.
 
 
 def _read_seen_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:

@@ -14,6 +14,7 @@ from felixresp.storage.formats import records
 if TYPE_CHECKING:
     from mypy_extensions import i64
 
+# Bound once: mypyc would look these up for every row.
 _CRC32: Final = crc32
 _CRC_RESIDUE: Final[int] = records.CRC_RESIDUE
 _CHECK_BYTES: Final[int] = records.CHECK_BYTES
@@ -41,7 +42,7 @@ def load_values(
         try:
             value = decode_value(keyspace, key, data)
         except Exception:
-            verify(key, data)  # Notes the key, for the report.
+            verify(key, data)  # Makes the reader note this key for its error message.
             raise
         keyspace.restore(value)
         if value.has_parts():
@@ -57,9 +58,11 @@ def decode_value(keyspace: Keyspace, key: bytes, data: bytes) -> Value:
         raise UnknownTag(tag, "type") from None
     if len(key) != 8 or db >= len(keyspace.databases):
         raise ValueError(key)
+
     number: i64 = 0
     for at in range(8):
         number = number << 8 | key[at]
+
     key_end: int = _HEAD_BYTES + length
     value: Value = cls(keyspace.ledger, number, db, data[_HEAD_BYTES:key_end])
     read(value, data[key_end : len(data) - _CHECK_BYTES])

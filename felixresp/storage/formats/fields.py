@@ -151,7 +151,8 @@ def clamp_count(count: int) -> int:
 
 def clamp_time(unix_ms: int) -> int:
     """Clamp a time to 64 bits; a client may set any idle time or delay."""
-    if unix_ms >> 60 == 0:  # The limits are no small ints under mypyc.
+    # Fast path: under mypyc the limits are big integers, which are slow to compare.
+    if unix_ms >> 60 == 0:
         return unix_ms
     return min(max(unix_ms, _TIME_MIN), _TIME_MAX)
 

@@ -32,7 +32,8 @@ _MAGIC: Final = b"\xf5fxJ"
 _FRAME: Final = Struct("<4sBBIQQ")
 # Besides salt and payload, the checksum covers version, flags, seq and length.
 _SEALED: Final = Struct("<BBQQ")
-# Flag of a frame written without fsync: earlier frames may be missing.
+# Flag of a frame written without fsync: after a power loss, earlier frames may be
+# missing.
 _UNSYNCED: Final = 1
 FRAME_BYTES: Final = _FRAME.size
 # Bound once: mypyc would look these up on every call.
@@ -51,7 +52,7 @@ class Position(NamedTuple):
 
 class Frame(NamedTuple):
     seq: int
-    length: int  # Of the payload, which follows the header.
+    length: int  # Bytes of the payload, which follows the header.
     end: int  # Offset of the next frame.
     synced: bool
 
@@ -114,15 +115,20 @@ def encode_frame(
 def encode_large_frame(
     seq: int, length: int, pieces: Iterable[bytes], salt: bytes, *, synced: bool
 ) -> Iterator[tuple[int, bytes]]:
-    """Yield the parts of a frame with their offsets in it: the payload's ``pieces``,
-    which have ``length`` in all, and then the header."""
+    """Yield the parts of a frame, each with its offset in the frame.
+
+    The payload's ``pieces``, of ``length`` bytes in all, come first. The header comes
+    last, because it has their checksum.
+    """
     flags = 0 if synced else _UNSYNCED
     check = crc32(salt + _SEALED.pack(FRAME_VERSION, flags, seq, length))
+
     at = FRAME_BYTES
     for piece in pieces:
         yield at, piece
         check = crc32(piece, check)
         at += len(piece)
+
     if at != FRAME_BYTES + length:
         msg = "a frame does not have its length"
         raise ValueError(msg)
@@ -140,9 +146,11 @@ def read_frame(data: mmap, offset: int, salt: bytes, seq_min: int) -> Frame | No
     start = offset + FRAME_BYTES
     if magic != _MAGIC or seq < seq_min or length > len(data) - start:
         return None
+
     sealed = salt + _SEALED.pack(version, flags, seq, length)
     if crc32(memoryview(data)[start : start + length], crc32(sealed)) != check:
         return None
+
     location = f"frame {seq} at offset {offset}"
     refuse_unknown(version, FRAME_VERSION, location, _OLDEST_FRAME_VERSION)
     return Frame(seq, length, align(start + length), not flags & _UNSYNCED)
@@ -151,14 +159,18 @@ def read_frame(data: mmap, offset: int, salt: bytes, seq_min: int) -> Frame | No
 def frame_syndrome(
     data: mmap, offset: int, salt: bytes, seq_min: int
 ) -> tuple[int, int, int] | None:
-    """For a repair: return the xor of a frame's stored and computed checksum, how many
-    bytes that covers, and the payload's length. None if no frame begins there."""
+    """Return what a repair needs to find a flipped bit; None if no frame begins here.
+
+    That is the xor of the stored and the computed checksum, the number of bytes that
+    the checksum covers, and the payload's length.
+    """
     start = offset + FRAME_BYTES
     if start > len(data):
         return None
     magic, version, flags, check, seq, length = _FRAME.unpack_from(data, offset)
     if magic != _MAGIC or seq < seq_min or length > len(data) - start:
         return None
+
     sealed = salt + _SEALED.pack(version, flags, seq, length)
     computed = crc32(memoryview(data)[start : start + length], crc32(sealed))
     return computed ^ check, len(sealed) + length, length
@@ -168,8 +180,8 @@ def find_frame(
     data: mmap, offset: int, salt: bytes, seq_min: int
 ) -> tuple[int, Frame] | None:
     """Return the offset and frame of the first valid one at or after ``offset``."""
-    # Before 3.11.4, find() reads one byte past its range, and crashes if that is
-    # unmapped. No frame can begin in the last bytes anyway.
+    # Before Python 3.11.4, mmap.find() reads one byte past its range, and crashes if
+    # that is unmapped. No frame can begin in the last bytes anyway.
     end = len(data) - len(_MAGIC)
     at = data.find(_MAGIC, offset, end)
     while at >= 0:

@@ -78,7 +78,8 @@ def _decode_read(count: int) -> int | None:
 
 # --- the group and its head
 
-# Fields: kind, group, stream, head, entries read, passed and name length.
+# Fields: kind, group, stream, head, entries read, entries up to the head, and name
+# length.
 _CREATED: Final = Struct("<BQQ16sQQQ")
 
 
@@ -104,7 +105,7 @@ def _read_group_destroyed(targets: Targets, data: bytes, at: int) -> tuple[Chang
     return GroupDestroyed(targets.forget_group(number)), at + TARGET.size
 
 
-# Fields: kind, group, head, entries read and passed.
+# Fields: kind, group, head, entries read and entries up to the head.
 _MOVED: Final = Struct("<BQ16sQQ")
 
 
@@ -126,7 +127,7 @@ def _read_passed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     return Passed(targets.groups[number], *counts), at + _MOVED.size
 
 
-# Fields: kind, group, head, entries read, passed and now.
+# Fields: kind, group, head, entries read, entries up to the head, and now.
 _SOUGHT: Final = Struct("<BQ16sQQq")
 
 
@@ -195,7 +196,7 @@ def _read_taken(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     return Taken(targets.groups[number], masks), end
 
 
-# --- its settings; records.py writes them too
+# --- the group's settings; records.py writes them too
 
 # Fields: kind, group, paused, learned ms, deadline and number of settings.
 _CONFIGURED: Final = Struct("<BQ?qqI")
@@ -277,8 +278,8 @@ def _read_consumer_deleted(
 
 # --- claims
 
-# Fields: kind, group, consumer, head, entries read, passed, now, deadline, nonce, user
-# length and number of ids.
+# Fields: kind, group, consumer, head, entries read, entries up to the head, now,
+# deadline, nonce, user length and number of ids.
 _DELIVERED: Final = Struct("<BQQ16sQQqqQII")
 _DELIVERED_KIND: Final = Delivered.KIND  # Avoids a slow class attribute lookup.
 
@@ -355,8 +356,8 @@ def _read_tallies(data: bytes, at: int, count: int) -> tuple[dict[EntryID, Tally
     return {unpack_id(id_): Tally(*tally) for id_, *tally in found}, end
 
 
-# Fields: kind, group, consumer, handed, began, deadline, nonce, lengths of user and
-# how, and number of tallies.
+# Fields: kind, group, consumer, idle since, began, deadline, nonce, lengths of user and
+# outcome, and number of tallies.
 _CLAIMED: Final = Struct("<BQQqqqQIII")
 
 
@@ -388,7 +389,7 @@ def _read_claimed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     return Claimed(group, member, tallies, *times, nonce, outcome), at
 
 
-# Fields: kind, group, handed, deadline and number of ids.
+# Fields: kind, group, idle since, deadline and number of ids.
 _EXTENDED: Final = Struct("<BQqqI")
 
 
@@ -404,7 +405,7 @@ def _read_extended(targets: Targets, data: bytes, at: int) -> tuple[Change, int]
     return Extended(targets.groups[number], tuple(ids), *times), end
 
 
-# Fields: kind, group, now, length of how and number of ids.
+# Fields: kind, group, now, length of the outcome and number of ids.
 _LAPSED: Final = Struct("<BQqII")
 
 
@@ -414,6 +415,7 @@ def _write_lapsed(c: Lapsed) -> bytes:
 
 
 def _write_as_lapsed(c: Skippable) -> bytes:
+    """Encode a change as a Lapsed without entries, which older releases ignore."""
     text = encode_change(c)
     return _LAPSED.pack(Lapsed.KIND, c.target.number, 0, len(text), 0) + text
 
@@ -428,10 +430,10 @@ def _read_lapsed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     return Lapsed(group, tuple(ids), now_ms, outcome), at + length
 
 
-# Fields: kind, group, now, lengths of how and reason, and numbers of untils and
-# tallies.
+# Fields: kind, group, now, lengths of outcome and reason, and numbers of redelivery
+# times and tallies.
 _HANDED_BACK: Final = Struct("<BQqIIII")
-_UNTIL: Final = Struct("<16sq")  # Fields: id and unix ms.
+_UNTIL: Final = Struct("<16sq")  # Fields: id, and its redelivery time in unix ms.
 
 
 def _write_handed_back(c: HandedBack) -> bytes:
@@ -488,10 +490,10 @@ def _read_discarded(targets: Targets, data: bytes, at: int) -> tuple[Change, int
     return Discarded(targets.groups[number], tuple(ids)), end
 
 
-# Fields: kind, group, length of how and number of letters.
+# Fields: kind, group, length of the outcome and number of letters.
 _DIED: Final = Struct("<BQII")
-# Fields: id, attempts, first, dead, redriven, and the lengths of cause, reason and
-# consumer; records.py writes letters too.
+# Fields: id, attempts, first delivered ms, dead ms, how often redriven, and the lengths
+# of cause, reason and consumer. records.py writes letters too.
 _LETTER: Final = Struct("<16sQqqQQQQ")
 
 

@@ -30,7 +30,10 @@ def encode_pieces(
 
 
 def _split_removals(changes: Iterable[Change]) -> Iterator[Change]:
-    """The removal of a range names all of its members, however large they are."""
+    """Yield the changes, with a large removal of members divided into several.
+
+    The removal of a range names all of its members, so it can exceed a piece.
+    """
     for change in changes:
         if (
             type(change) is Edited
@@ -44,6 +47,7 @@ def _split_removals(changes: Iterable[Change]) -> Iterator[Change]:
 
 
 def _runs(texts: Iterable[bytes]) -> Iterator[list[bytes]]:
+    """Group the texts into lists of about PIECE_BYTES."""
     run: list[bytes] = []
     size = 0
     for text in texts:

@@ -13,7 +13,8 @@ from felixresp.engine.collections.words import pack_words, unpack_edit, unpack_w
 from felixresp.engine.ledger import Ledger
 from felixresp.storage.formats.fields import Formats, Targets, clamp_time
 
-# Fields: kind, the target's number, the pop's, operation, length of the packed words.
+# Fields: kind, the collection's number, the pop's number, operation, and length of the
+# packed words.
 _POP: Final = Struct("<BQQBQ")
 _pack_pop: Final = _POP.pack
 _POP_START: Final = Struct("<BQQ")

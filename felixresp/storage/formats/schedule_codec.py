@@ -109,7 +109,8 @@ def decode_page(first: bytes, data: bytes) -> Page:
 
 
 def job_key(name: bytes) -> bytes:
-    """Return what follows the stream in the key: LMDB's keys are short, names not."""
+    """Return what follows the stream in a cron record's key: a hash of the name,
+    because LMDB limits the length of keys."""
     return blake2b(name, digest_size=16).digest()
 
 

@@ -10,7 +10,8 @@ from felixresp.storage.formats.fields import Formats, Targets
 
 
 def encode_script(script: Script) -> bytes:
-    """The origin, and as words: name, text, and three for each function."""
+    """Encode the script's origin, then as packed words its name, its text, and for each
+    function its name, flags and description."""
     words = [script.name, script.text]
     for name, description, flags in script.functions:
         words += name, bytes((flags, description is not None)), description or b""

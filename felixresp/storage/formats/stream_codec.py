@@ -95,13 +95,13 @@ def _read_trimmed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
 
 
 def _write_lost(c: Lost) -> bytes:
-    """One record for each node."""
+    """Encode a separate change for each lost node."""
     head = TARGET.pack(c.KIND, c.target.number)
     return head + head.join([pack_id(first) for first in c.firsts])
 
 
 def _read_lost(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    """Consecutive records of a stream become one change, which is faster to apply."""
+    """Read consecutive Lost changes of one stream as one, which is faster to apply."""
     _, number = TARGET.unpack_from(data, at)
     head, firsts = data[at : at + TARGET.size], []
     while data.startswith(head, at):
@@ -155,8 +155,12 @@ def _write_configured(c: StreamConfigured) -> bytes:
 
 
 def _explicit_mark(stream: Stream) -> bytes:
-    """Follows settings with an explicit LIMITS. No trim writes a Thinned without IDs,
-    and to 0.4.0 it is a change without effect."""
+    """Return the mark that follows a stream's settings if their retention LIMITS was
+    chosen explicitly.
+
+    The mark is a Thinned without IDs. No trim writes that, and release 0.4.0 applies it
+    to no effect.
+    """
     return write_ids(Thinned(stream, ()))
 
 

@@ -64,7 +64,7 @@ class Disk:
 
 
 def is_full(error: OSError) -> bool:
-    """Tell whether the error means "out of space", which may pass, and no I/O fault."""
+    """Tell whether the error is a lack of space, which may end, not an I/O fault."""
     return error.errno in NO_SPACE
 
 
@@ -73,7 +73,7 @@ def used_bytes(folder: Path) -> int:
     total = 0
     with suppress(OSError), os.scandir(folder) as entries:
         for entry in entries:
-            with suppress(OSError):  # It was renamed or removed meanwhile.
+            with suppress(OSError):  # The file was renamed or removed meanwhile.
                 total += entry.stat().st_blocks * 512 if entry.is_file() else 0
     return total
 
@@ -117,8 +117,10 @@ class Lock:
 
 
 def lock_holder(directory: Path) -> int:
-    """The process that last locked the directory, if it is alive; otherwise 0. Trying
-    the lock instead could fail a server's start."""
+    """Return the pid that last locked the directory if it is alive, otherwise 0.
+
+    This does not try the lock, as holding it for a moment could fail a server's start.
+    """
     try:
         pid = int((directory / _LOCK).read_bytes())
     except (OSError, ValueError):

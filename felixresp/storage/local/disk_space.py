@@ -16,12 +16,15 @@ from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.shards.shared_disk import SharedDisk
 
 _SEGMENT_PART: Final = 32  # A segment takes at most 1/32 of the free space.
-# A checkpoint is due when the journal reaches 1/16 of it: two spare segments hold that.
+# A checkpoint is due when the journal reaches 1/16 of the free space, which is what two
+# spare segments hold.
 _DUE_PART: Final = 16
-_MAX_PART: Final = 4  # Writes are throttled when the journal reaches 1/4 of it.
-_GARBAGE_PART: Final = 4  # Deletions that can wait may copy pages for 1/4 of it.
+# Writes are throttled when the journal reaches 1/4 of the free space.
+_MAX_PART: Final = 4
+# Deletions that can wait may copy pages up to 1/4 of the free space.
+_GARBAGE_PART: Final = 4
 _MARGIN_BYTES: Final = 4 * MiB  # The reserve of an empty store.
-_COPIES: Final = 2  # Worst-case size in the database, relative to the journal.
+_COPIES: Final = 2  # At worst, data takes twice its journal size in the database.
 CHECK_INTERVAL_BYTES: Final = MiB  # Minimum journal growth between two checks.
 
 
@@ -36,15 +39,24 @@ class DiskSpace:
         shared: SharedDisk | None = None,
     ) -> None:
         self.is_low = False  # New data is refused.
-        self.has_reserve = False  # It is refused only until there is some more room.
+        # Space is low, but the reserve is whole: only the hysteresis still refuses
+        # data.
+        self.has_reserve = False
+
         self.used_bytes = 0  # The pages that hold records.
         self.database_bytes = 0  # Free pages inside the database file.
         self.copied_bytes = 0  # The most pages that a checkpoint of deletions copies.
-        self.last_nodes_bytes = 0  # A checkpoint writes a changed stream's last node.
+        # The streams' last nodes, which a checkpoint writes again if they change.
+        self.last_nodes_bytes = 0
         self.others_bytes = 0  # Reserved by the other shards on this disk.
-        self.needed_bytes = 0  # With less, space is low.
-        self._lowest_taken_bytes = 0  # The data with its reserve, since space is low.
-        self._burst_bytes = 0  # Recent excess growth between checks; it decays.
+        self.needed_bytes = 0  # With less free space than this, space is low.
+
+        # The least that the data and its reserve have taken since space became low.
+        self._lowest_taken_bytes = 0
+        # How far the journal recently grew beyond CHECK_INTERVAL_BYTES between two
+        # checks. It decays with each check.
+        self._burst_bytes = 0
+
         self._directory = directory
         self._disk = disk
         self._settings = settings
@@ -70,9 +82,11 @@ class DiskSpace:
         """
         burst_bytes = self._burst_bytes * 15 // 16
         self._burst_bytes = max(grown_bytes - CHECK_INTERVAL_BYTES, burst_bytes)
+
         needed = _COPIES * (tail_bytes + self._burst_bytes)
         needed += self._rewritten_bytes + _MARGIN_BYTES
         needed += self._burst_bytes  # The burst goes to the journal first.
+
         if self._shared is not None:
             outside_bytes = max(needed - self.database_bytes, MiB)
             self.others_bytes = self._shared.reserve(self._directory, outside_bytes)
@@ -80,10 +94,12 @@ class DiskSpace:
         self._share_bytes = max(
             (self.bytes - self._rewritten_bytes) // self._shards, _MARGIN_BYTES
         )
+
         self.has_reserve = self.is_low and self.bytes >= needed
         if self.is_low:  # Hysteresis, or the log would repeat at the threshold.
             needed += _MARGIN_BYTES
         self.needed_bytes = needed
+
         taken_bytes = self._taken_bytes(tail_bytes)
         if not self.is_low or taken_bytes < self._lowest_taken_bytes:
             self._lowest_taken_bytes = taken_bytes
@@ -97,7 +113,7 @@ class DiskSpace:
         return self.used_bytes + self._rewritten_bytes + _COPIES * tail_bytes
 
     def grown_bytes(self, tail_bytes: int) -> int:
-        """By how much the data and its reserve have grown since space is low."""
+        """How much the data and its reserve have grown since space became low."""
         return self._taken_bytes(tail_bytes) - self._lowest_taken_bytes
 
     def free_bytes(self) -> int:
@@ -117,8 +133,9 @@ class DiskSpace:
         return self.others_bytes > 0 and not self.has(wanted_bytes)
 
     def lacks_for_copy(self, size_bytes: int) -> int:
-        """The bytes that a copy of the database lacks, if it is to leave room for the
-        journal. A small copy needs little: it is done before the journal has grown."""
+        """Return how many more free bytes a copy of the database needs, including room
+        for the journal. A small copy needs little room, as it is done before the
+        journal has grown."""
         room_bytes = min(size_bytes, 2 * self.segment_bytes + _MARGIN_BYTES)
         return max(size_bytes + room_bytes - self._available_bytes(), 0)
 

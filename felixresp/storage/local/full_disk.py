@@ -2,14 +2,14 @@
 
 The journal has preallocated segments, and the database has free pages. Neither can use
 the other's, and no shard can use another's, until they go back to the file system. That
-happens only when it must, as a program that is filling the disk takes its share.
+happens only when it must, as another program that is filling the disk would take it.
 
 1. A checkpoint that does not fit borrows the unused space. If another program may be
    filling the disk, a probe comes first: a little space must stay free until the retry.
 2. If it still fails, the journal takes space back, so that workers can go on deleting.
    Each later attempt borrows it again.
-3. Once one succeeds, the freed space is inside the database. It is released when the
-   journal lacks segments, or another shard lacks space.
+3. Once a checkpoint succeeds, the freed space is inside the database. It is released
+   when the journal lacks segments, or another shard lacks space.
 """
 
 from __future__ import annotations
@@ -22,19 +22,23 @@ from felixresp.storage.local.disk_space import DiskSpace
 from felixresp.storage.local.lmdb_file import CheckpointFile
 from felixresp.storage.local.segments import READY_MIN, JournalWriter, Preallocator
 
-# The journal does not lend half a segment, as it may never get that back. With only a
-# quarter left it takes nothing but deletions, and lends all that those do not need.
+# The journal keeps half a segment when it lends, as it may never get the space back.
+# With less than a quarter left it accepts only deletions, and then lends all but
+# _DELETIONS_BYTES.
 _KEPT_PART: Final = 2
 _EXHAUSTED_PART: Final = 4
 _DELETIONS_BYTES: Final = 64 * 1024  # Half of it is for claim expiries and the like.
-# A quarter of what was lent stays free, and at least 1 MiB, for the checkpoint after a
-# large deletion.
+# When the journal takes its space back, it leaves a quarter of what was free, and at
+# least 1 MiB, for the checkpoint that stores a large deletion.
 _WITHHELD_PART: Final = 4
-_GROWTH: Final = 4  # A write may take twice its size in pages, and that in the reserve.
+# A write may take twice its size in pages, and as much again in the reserve.
+_GROWTH: Final = 4
 _PROBE_BYTES: Final = 256 * 1024
 
 
 class FullDisk:
+    """Moves unused space between the journal, the database and other shards."""
+
     def __init__(
         self,
         database: CheckpointFile,
@@ -48,9 +52,10 @@ class FullDisk:
         self._writer = writer
         self._is_lending = False
         self.failures = 0  # Checkpoints in a row that did not fit.
-        self._probed_bytes = 0  # The free space after the last of them.
+        self._probed_bytes = 0  # The free space after the last probe.
         self._withheld_bytes = 0  # Free space that the journal does not take back.
-        self._unreleased_bytes = 0  # What the last release left of the unused space.
+        # The database's unused space that the last release could not give up.
+        self._unreleased_bytes = 0
 
     # --- checkpoints
 
@@ -61,12 +66,16 @@ class FullDisk:
         if space.is_low and self._preallocator.ready:
             self._probe()
             return False
-        # With much free space it may be a quota, or an I/O error that must be logged.
+        # If much space is free, the cause may be a quota or an I/O error. Do not retry
+        # at once then, so that the failure is logged.
         is_explained = space.free_bytes() < space.needed_bytes
         return self.lend() and is_explained
 
     def _probe(self) -> None:
-        is_due = self.failures.bit_count() == 1  # Back off, as each may be lost.
+        """Make sure that a little space is free, to see by the retry whether another
+        program takes it."""
+        # Probe only after 1, 2, 4, ... failures, since each probe's space may be lost.
+        is_due = self.failures.bit_count() == 1
         if is_due and self._space.free_bytes() < _PROBE_BYTES:
             with suppress(OSError):
                 self._preallocator.shorten_last(_PROBE_BYTES)
@@ -76,17 +85,23 @@ class FullDisk:
         return self._space.free_bytes() >= self._probed_bytes - _PROBE_BYTES // 2
 
     def lend(self) -> bool:
-        """Free the unused space for a checkpoint; return False if it had it already."""
+        """Free the unused space for a checkpoint; return False if it is lent
+        already."""
         if self._is_lending:
             return False
+
         is_first = not self._preallocator.paused
         self._is_lending = self._preallocator.paused = True
+
         with suppress(OSError):
             while self._preallocator.release_space():
                 pass
             kept_bytes = self._space.segment_bytes // _KEPT_PART
             self._writer.shrink(kept_bytes if self.find_room() else _DELETIONS_BYTES)
-        self.release_pages()  # A large value cannot use free pages that are scattered.
+        # Return the database's free pages too: a large value needs consecutive pages,
+        # and cannot use scattered ones.
+        self.release_pages()
+
         if is_first:
             self._withheld_bytes = max(self._space.free_bytes() // _WITHHELD_PART, MiB)
         return True
@@ -125,13 +140,16 @@ class FullDisk:
         """Extend the last segment if needed; tell whether the journal takes writes."""
         writer, segment_bytes = self._writer, self._space.segment_bytes
         least_bytes = segment_bytes // _EXHAUSTED_PART
-        if self.failures and self._preallocator.ready == 1:  # It is yet to be lent.
+        # The last ready segment will be lent to the checkpoint, so it does not count.
+        if self.failures and self._preallocator.ready == 1:
             return writer.remaining_bytes >= least_bytes
         if not self._lacks_segment:
             return True
+
         if writer.remaining_bytes < least_bytes:
             room_bytes = self._room_bytes()
-            if room_bytes >= least_bytes + _DELETIONS_BYTES:  # Less is of no use.
+            # With less, the journal would be exhausted again almost at once.
+            if room_bytes >= least_bytes + _DELETIONS_BYTES:
                 writer.extend(min(segment_bytes // _KEPT_PART, room_bytes))
         return writer.remaining_bytes >= least_bytes
 
@@ -141,7 +159,7 @@ class FullDisk:
         return max(self._writer.remaining_bytes, 0) + free_bytes
 
     def room_for_jobs(self, tail_bytes: int) -> int:
-        """The bytes that the journal takes from jobs that finish.
+        """Return how many bytes running jobs may still write as they finish.
 
         Half a segment stays for acks and deletions. And the data grows by no more than
         the spare segments can lend, so that a checkpoint of deletions still fits.
@@ -149,10 +167,15 @@ class FullDisk:
         space, preallocator = self._space, self._preallocator
         room_bytes = self._room_bytes() + preallocator.ready_bytes
         room_bytes -= space.segment_bytes // _KEPT_PART
-        if self.failures and preallocator.ready:  # The last one is yet to be lent.
+
+        # The last ready segment will be lent to the checkpoint, so it does not count.
+        if self.failures and preallocator.ready:
             room_bytes -= space.segment_bytes
-            if self.failures > 1:  # Another program took the probe: nothing is stored.
+            # Another program took the probe's space, so no checkpoint will fit anyway,
+            # and the data's growth need not be limited.
+            if self.failures > 1:
                 return room_bytes
+
         spare_bytes = max(READY_MIN * space.segment_bytes, preallocator.ready_bytes)
         return min(room_bytes, (spare_bytes - space.grown_bytes(tail_bytes)) // _GROWTH)
 
@@ -167,14 +190,14 @@ class FullDisk:
 
     def share_pages(self) -> None:
         """Release the free pages if the journal or another shard lacks space."""
-        # Used segments will be recycled.
+        # A journal with used segments needs no pages: a checkpoint will recycle them.
         lacks_segments = self._preallocator.lacking and not self._writer.has_used
         if lacks_segments or self._space.others_lack_space():
             self.release_pages()
 
     @property
     def has_pages(self) -> bool:
-        """Whether a release is worth reading the list of free pages."""
+        """Whether the database has enough free pages to be worth releasing."""
         return self._space.database_bytes > self._unreleased_bytes + MiB
 
     def release_pages(self) -> bool:

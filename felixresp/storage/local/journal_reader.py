@@ -29,8 +29,8 @@ from felixresp.storage.local.sync_marker import OR_THE_DATABASE, first_missing
 
 
 class LocatedFrame(NamedTuple):
-    """A frame in its segment's ``data``, which is valid until the next one is read. A
-    copy of the payload might not fit into memory."""
+    """A frame in its segment's mapped ``data``, which is valid until the next frame is
+    read. The payload is not copied, because a copy might not fit into memory."""
 
     data: mmap
     length: int
@@ -60,16 +60,23 @@ class JournalReader:
             if self._clean and self._find_later(numbers, BLOCK_BYTES) is None:
                 return
             raise _missing(segment_path(self._directory, first), OR_THE_DATABASE)
+
         current = 0
         while True:
             scan = _Scan(self._directory, self.end)
             yield from scan.frames()
             self.end = scan.end
+
+            # The scan has stopped at something invalid. A valid frame further on tells
+            # whether this is the journal's end, only a segment's end, or a gap.
             later = self._find_later(numbers[current:], scan.end.offset)
             if later is None:
                 self.torn_bytes = scan.torn_bytes
                 return
+
             index, offset, frame = later
+            # The journal goes on only if the expected frame is first in a later
+            # segment.
             if index == 0 or offset != BLOCK_BYTES or frame.seq != self.end.seq:
                 self._refuse_gap(numbers[current:], later, is_torn=scan.torn_bytes > 0)
                 self.torn_bytes = scan.torn_bytes
@@ -101,8 +108,10 @@ class JournalReader:
         raise self._damaged(damaged, frame.seq, numbers[index])
 
     def _damaged(self, bad: Position, later: int, segment: int) -> Corrupt:
-        """Report a damaged frame before the valid ``later``, maybe another
-        journal's."""
+        """Return the error for a damaged frame that the valid frame ``later`` follows.
+
+        The message names that frame's segment, as the file may be from another journal.
+        """
         where = ""
         if segment != bad.segment:
             where = f", in {segment_path(self._directory, segment)},"

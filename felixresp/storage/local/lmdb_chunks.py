@@ -29,7 +29,7 @@ HEAD_BYTES: Final = _HEAD.size + CHECK_BYTES
 
 _PAGE_HEAD_BYTES: Final = 16  # Only the first of consecutive overflow pages has it.
 _SLICE_HEAD_BYTES: Final = 18  # LMDB's overhead per slice.
-_PAYLOAD_HEAD_BYTES: Final = 42  # The same for a payload that shares a page.
+_PAYLOAD_HEAD_BYTES: Final = 42  # LMDB's overhead for a payload that shares a page.
 # Ways to split a payload, smallest capacity first: (number of slices, slices of that
 # size per page).
 _WAYS: Final = ((1, 2), (3, 5), (2, 3), (3, 4), (4, 5))
@@ -57,16 +57,22 @@ class Splitter:
     def split(self, key: bytes, payload: bytes) -> tuple[bytes, Sequence[Slice]]:
         """Return the value for the payload's own key, and slices if they save space."""
         size = len(payload)
-        overhang = (size + _PAGE_HEAD_BYTES) % self._page_bytes  # On the last page.
+        # The bytes that the payload would have on its last overflow page.
+        overhang = (size + _PAGE_HEAD_BYTES) % self._page_bytes
         if size <= self._shared_bytes or not overhang:
             return payload, ()
+
         start = size - overhang - HEAD_BYTES
-        if start > 0:  # More than one slice would not save enough for its time.
+        # The payload fills whole pages, and only its end is sliced off. It must fit in
+        # one slice: several would not save enough space for the time they cost.
+        if start > 0:
             if size - start > self._limits[0]:
                 return payload, ()
             number = next(self._numbers).to_bytes(_NUMBER_BYTES, "big")
             head = seal(key, _HEAD.pack(_MARK, number, 1))
             return head + payload[:start], ((number + b"\0", payload[start:]),)
+
+        # The payload is about one page or less: all of it goes into equal slices.
         way = bisect_left(self._limits, size)
         if way == len(_WAYS):
             return payload, ()

@@ -64,10 +64,11 @@ with open(target, "r+b") as file:
 
 
 class Copy:
-    """Starts at once. Raises OSError."""
+    """A copy of the database, whose process starts at once. Raises OSError."""
 
     def __init__(self, database: Path, disk: Disk) -> None:
-        # The process of a killed server may still be writing under another name.
+        # The name is random, because the copy process of a killed server may still be
+        # writing its own file.
         self.path = database.with_name(_PREFIX + os.urandom(8).hex())
         self._disk = disk
         self.path.touch(0o600)
@@ -88,7 +89,8 @@ class Copy:
         return self._process.poll() is None
 
     def failure(self) -> str:
-        """Once it has ended: why the copy is not complete and durable, or nothing."""
+        """Once the process has ended, return why it failed; empty if the copy is
+        complete and durable."""
         lines = self._process.communicate()[1].decode(errors="replace").splitlines()
         status = self._process.returncode
         if not status:
@@ -113,8 +115,11 @@ def remove_copies(database: Path, disk: Disk) -> None:
 
 @contextmanager
 def freed_later(path: Path) -> Iterator[None]:
-    """Free the blocks of a file that the block removes on a thread, as that may take
-    seconds. Raises OSError."""
+    """Keep the file open during the ``with`` block, and close it on a thread.
+
+    If the block deletes or replaces the file, that thread frees its disk space, which
+    may take seconds. Raises OSError.
+    """
     file = os.open(path, os.O_RDONLY)
     try:
         yield

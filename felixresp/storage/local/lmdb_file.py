@@ -95,10 +95,11 @@ def _preallocate_lock(folder: Path) -> None:
 
 
 def _unlink_lock_if_shared(folder: Path) -> None:
-    """With LMDB closed, before its file changes. Raises OSError.
+    """Delete LMDB's lock file if another process has it open. Raises OSError.
 
-    LMDB resets its lock file, which has the number of the last commit, only if no other
-    process has it open. Such a reader keeps the old one.
+    Call this with LMDB closed, before the database file is changed. The lock file has
+    the number of the last commit, and LMDB resets it only if no other process has it
+    open. That process keeps the deleted file, and this one gets a new one.
     """
     path = folder / "lock.mdb"
     with suppress(FileNotFoundError), path.open("r+b") as file:
@@ -107,11 +108,14 @@ def _unlink_lock_if_shared(folder: Path) -> None:
 
 
 def _create(file: Path, disk: Disk) -> None:
-    """Create an empty database atomically, which LMDB does not. From then on, the file
-    selects the engine."""
+    """Create an empty database atomically, which LMDB itself does not do.
+
+    Later opens need no ``lib_version``: py-lmdb picks it by the file's format.
+    """
     new = file.with_name("creating")
     disk.remove(new)
     with lmdb.open(str(new), subdir=False, lock=False, lib_version=ENGINE) as env:
+        # Sync before the rename, or a power cut could leave a torn data.mdb.
         env.sync(True)
     disk.rename(new, file)
 
@@ -128,6 +132,7 @@ def _open_environment(folder: Path) -> lmdb.Environment:
                 raise
             map_bytes //= 2
             continue
+
         if map_bytes == _MAP_BYTES:
             return environment
         environment.close()
@@ -146,25 +151,33 @@ class CheckpointFile:
     def __init__(self, directory: Path, disk: Disk | None = None) -> None:
         self._directory = directory
         self._path = directory / _FOLDER
-        self._file = database_path(directory).resolve()  # It may be a link.
+        self._file = database_path(directory).resolve()  # It may be a symlink.
         self._disk = disk or Disk()
         self._writing = Lock()
-        # Space is low: the next checkpoint needs the pages that this one frees.
+
+        # Space is low, so the next checkpoint must be able to reuse the pages that the
+        # current one frees.
         self.is_tight = False
-        self.garbage_bytes = _MAP_BYTES  # Its space for deletions that can wait.
-        self.written_bytes = 0  # The records that the last checkpoint put.
+        # The space that a checkpoint may take for deletions that can wait.
+        self.garbage_bytes = _MAP_BYTES
+        self.written_bytes = 0  # Bytes of the records that the last checkpoint wrote.
+
         # Open long-running readers, such as backups.
         self._readers = 0
-        self._copied_commit = (
-            -1
-        )  # The number of the commit that the last copy began with.
-        # The file may have been replaced, also by a server that was killed since. No
-        # checkpoint may be written while a power cut could bring the old one back.
+        # LMDB's last commit when the latest copy began.
+        self._copied_commit = -1
+
+        # A rewrite may have renamed a copy to data.mdb without a sync of the folder,
+        # even in an earlier process. The first checkpoint must sync the folder: if a
+        # power cut brought the old file back, its journal would already be recycled.
         self._name_is_durable = False
         with suppress(OSError):
             remove_copies(self._file, self._disk)
-        self._refusal = ""  # The damage for which the file could not be opened again.
-        self._is_checked = False  # Clients would wait for a second check of all trees.
+
+        self._refusal = ""  # The damage that kept the file from being reopened, if any.
+        # Only the first open checks all trees: clients would have to wait for a later
+        # check.
+        self._is_checked = False
         self._open_file()
         self._is_checked = True
         self._crash_report = CrashReport(self._file)
@@ -176,7 +189,8 @@ class CheckpointFile:
         try:
             self._check_and_open()
             try:
-                # First, as any commit may overwrite the pages that a rollback needs.
+                # Roll back first: any commit, even one that creates a table, may
+                # overwrite the pages of the last complete checkpoint.
                 self._roll_back()
                 pad_file(self._file, self._full_bytes)
                 self._dbs = {name: self._env.open_db(name.encode()) for name in _NAMES}
@@ -196,7 +210,11 @@ class CheckpointFile:
         self._is_open = True
 
     def _cause_of(self, error: Exception) -> Exception:
-        """LMDB's errors have no errno, and it calls a partial write an I/O error."""
+        """Translate an LMDB error into an OSError, if its text names one.
+
+        LMDB's errors have no errno, and it reports a partial write on a full disk as an
+        I/O error.
+        """
         if not isinstance(error, lmdb.Error):
             return error
         for code in (errno.EIO, errno.EACCES, errno.EROFS, *NO_SPACE):
@@ -222,7 +240,7 @@ class CheckpointFile:
         self._env = _open_environment(self._path)
 
     def _roll_back(self) -> None:
-        """Go back to the save point, if there is one."""
+        """If a checkpoint was left incomplete, undo its commits by its save point."""
         state = self._stored_state()
         if state is not None and is_save_point(STATE, state):
             self._env.close()
@@ -271,7 +289,8 @@ class CheckpointFile:
 
     @property
     def is_deleted(self) -> bool:
-        """Then it must stay open: closing it would lose the data."""
+        """Whether the file was deleted or moved. LMDB must then stay open, because
+        closing it would lose the data."""
         return not os.path.lexists(self._file)
 
     @property
@@ -284,13 +303,14 @@ class CheckpointFile:
         return Copy(self._file, self._disk)
 
     def replace_by(self, copy: Copy) -> None:
-        """Continue with a complete copy. No reader may be open.
+        """Replace the database file by a complete copy. No reader may be open.
 
-        Raises OSError or StoreError, and then goes on with either file.
+        Raises OSError or StoreError. Either the old or the new file is then in use.
         """
         if not self._is_open or self._env.info()["last_txnid"] != self._copied_commit:
             msg = "it has changed during the copy"
             raise StoreError(msg)
+
         with self._writing, freed_later(self._file):
             self._env.close()
             try:
@@ -366,8 +386,10 @@ class CheckpointFile:
             return 0
 
     def sparse_bytes(self, data_bytes: int) -> int:
-        """Unused space inside the used pages; 0 if unknown. ``data_bytes`` is the data
-        in memory, which has all records of keys."""
+        """Estimate the unused space inside the pages of ``values``; 0 if unknown.
+
+        ``data_bytes`` is the size in memory of the keys that those pages store.
+        """
         try:
             return lmdb_space.sparse_bytes(self._statistics()["values"], data_bytes)
         except (lmdb.Error, StoreError):
@@ -378,12 +400,16 @@ class CheckpointFile:
             return {name: txn.stat(db) for name, db in self._dbs.items()}
 
     def release_free_pages(self) -> bool:
-        """Give their space to the file system, if it can take it. Returns False if a
-        reader may still need them."""
+        """Return the free pages' space to the file system, if it supports holes.
+
+        Returns False if a reader may still need them.
+        """
         with self._writing, suppress(lmdb.Error, OSError):
             if not self._is_open or lmdb_space.has_readers(self._env):
                 return False
-            self._env.sync(True)  # The commit before the last one uses some of them.
+            # Sync first: the commit before the last still uses some of these pages, so
+            # a crash that fell back to it would find holes in place of its records.
+            self._env.sync(True)
             lmdb_space.punch_free_pages(self._file)
         return True
 
@@ -454,6 +480,7 @@ class CheckpointFile:
             txn.abort()
             msg = f"{self._path} is in the middle of a checkpoint"
             raise NoAnswer(msg)
+
         self._readers += 1
         try:
             yield self._reader(txn)
@@ -466,7 +493,8 @@ class CheckpointFile:
         with self.reporting_damage(), self._begin() as txn:
             reader = self._reader(txn)
             image.load(reader, keyspace)
-            # With a damaged key here, a checkpoint would delete a live value's records.
+            # Verify the list of garbage too: with a damaged key in it, a checkpoint
+            # would delete a live value's records.
             for key, data in reader.fetch("garbage", b""):
                 reader.verify(key, data)
 
@@ -517,13 +545,15 @@ class CheckpointFile:
         dropped: Iterable[tuple[int, bool]],
         pause: Pause,
     ) -> bool:
-        """Write a checkpoint; ``dropped`` has (number, is a stream) pairs.
+        """Write a checkpoint; ``dropped`` has (number, has parts) pairs.
 
         Returns True if garbage remains for the next one. Raises WriteFailed.
         """
         with self._writer(pause) as rows:
             image.write(rows, values, dropped)
             garbage_remains = rows.sweep()
+            # The state comes last, because it replaces the save point. Any earlier, a
+            # crash could leave a partial checkpoint that counts as complete.
             rows.put("state", STATE, records.encode_state(state))
         self.written_bytes = rows.put_bytes
         return garbage_remains
@@ -549,6 +579,7 @@ class CheckpointFile:
                 " felixresp copy before this server stops"
             )
             raise WriteFailed(msg)
+
         try:
             with self._writing:
                 if not self._name_is_durable:
@@ -573,6 +604,7 @@ class CheckpointFile:
             else:  # Under a quota, a partial write still looks like an I/O error.
                 failure.lacks_space = isinstance(exc, (lmdb.Error, OSError))
             raise failure from exc
+
         with suppress(lmdb.Error, OSError):
             if self.is_tight:
                 with self._writing:

@@ -35,7 +35,7 @@ class BadPage(Exception):
 
 
 class Tree(NamedTuple):
-    page_bytes: int  # Only the free list has it.
+    page_bytes: int  # Set only in the free list's tree.
     flags: int
     depth: int
     branch_pages: int
@@ -54,11 +54,12 @@ class Meta(NamedTuple):
     main: Tree
     last_page: int
     commit: int
-    is_valid: bool  # Whether LMDB accepts it. There is no checksum.
+    is_valid: bool  # Whether LMDB accepts the page; it has no checksum.
 
     @property
     def has_integer_keys(self) -> bool:
-        """As the free list must. Its other flags say how the file was created."""
+        """Whether the free list has integer keys, as it must. Its other flags only say
+        how the file was created, and are ignored."""
         return self.free.flags & _KEY_FLAGS == _INTEGER_KEYS
 
 
@@ -106,6 +107,7 @@ def parse_page(page: bytes, number: int) -> tuple[int, list[Node]]:
     is_bounded = PAGE_HEAD.size < lower <= upper <= len(page) and lower % 2 == 0
     if own != number or flags not in (BRANCH, LEAF) or not is_bounded:
         raise BadPage(number)
+
     offsets = memoryview(page)[PAGE_HEAD.size : lower].cast("H")
     nodes: dict[int, Node] = {}
     for at in sorted(offsets):
@@ -113,6 +115,7 @@ def parse_page(page: bytes, number: int) -> tuple[int, list[Node]]:
             raise BadPage(number)
         node = nodes[at] = parse_node(page, at)
         upper = node.end if flags == LEAF else node.data_at + node.data_at % 2
+
     if upper != len(page):
         raise BadPage(number)
     return flags, [nodes[at] for at in offsets]
@@ -128,7 +131,8 @@ class Pages:
         self.count = -(-self.size_bytes // self.page_bytes)
 
     def _find_page_bytes(self) -> int:
-        """Tell the size by where the second meta page is, or else by the first."""
+        """Find the page size by the offset of the second meta page, or else take it
+        from the first meta page."""
         for size in PAGE_SIZES:
             if parse_meta(self.read(size, PAGE_SIZES[0])).is_valid:
                 return size
@@ -165,7 +169,7 @@ class Pages:
         """Yield each page of a tree in key order: its number, its bytes and, of a leaf,
         its nodes. Raises BadPage."""
         stack = [] if tree.root == NO_PAGE else [(tree.root, 1)]
-        budget = self.count  # Damage may have made a cycle.
+        budget = self.count  # A limit, because damage may have made a cycle.
         while stack:
             number, depth = stack.pop()
             page = self.page(number)
@@ -177,6 +181,7 @@ class Pages:
                 or not budget
             ):
                 raise BadPage(number)
+
             if flags == BRANCH:
                 stack += [(node.child, depth + 1) for node in reversed(nodes)]
             yield number, page, nodes if flags == LEAF else []

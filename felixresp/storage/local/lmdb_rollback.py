@@ -14,7 +14,9 @@ from pathlib import Path
 from felixresp.storage.formats import records
 from felixresp.system.files import fdatasync
 
-_MARK = b"\xff"  # No release reads this version, so none takes the records as whole.
+# In place of a record's version. No release reads version 255, so none mistakes the
+# partly written checkpoint for a complete one.
+_MARK = b"\xff"
 _META_PAGES = 2
 
 
@@ -33,8 +35,9 @@ def is_save_point(key: bytes, record: bytes | None) -> bool:
 def roll_back(database: Path, record: bytes) -> None:
     """Write the meta pages back, while LMDB is closed. Raises OSError.
 
-    If only one of them reaches the disk, the higher of the two commits is either the
-    right one, or has this record still.
+    A crash in between is safe. If only one page reaches the disk, the page with the
+    higher commit is either the restored checkpoint, or still leads to this save point,
+    so that the next start rolls back again.
     """
     with database.open("r+b") as file:
         file.write(record[len(_MARK) : -records.CHECK_BYTES])

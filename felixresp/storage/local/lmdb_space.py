@@ -14,10 +14,13 @@ from felixresp.storage.local.lmdb_pages import META_PAGES, BadPage, Pages
 from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES
 from felixresp.system.files import punch_holes
 
-# LMDB lists a freed page in 8 bytes, and may write that list more than once.
+# The free list is assumed to take 1/128 of the space that it lists: it has 8 bytes for
+# each page, and LMDB may write it more than once.
 FREE_LIST_PART: Final = 128
-_DEFERRED_BYTES: Final = 16  # A slice's key in a list, whose page may be half empty.
-_ONLY_IN_MEMORY_BYTES: Final = 260  # What a key takes there beyond its record.
+# To list a slice for later deletion takes its 8-byte key, on a page that may be half
+# empty.
+_DEFERRED_BYTES: Final = 16
+_ONLY_IN_MEMORY_BYTES: Final = 260  # What a key takes in memory beyond its record.
 
 Table = Mapping[str, int]  # LMDB's statistics.
 
@@ -31,14 +34,15 @@ def copied_bytes(tables: Mapping[str, Table]) -> int:
     """Return the space that a checkpoint of deletions takes.
 
     It may copy every page, except those that hold the bulk of a backlog: a payload is
-    freed whole, and its slices can wait. The members that leave a large set or sorted
-    set are written to the journal as well.
+    freed whole, and the deletion of its slices can wait. The deltas count twice, since
+    the members that leave a large set or sorted set are written to the journal as well.
     """
     total = sum(map(used_bytes, tables.values()))
     payloads, slices = tables[PAYLOADS], tables[SLICES]
     backlog = payloads["overflow_pages"] * payloads["psize"] + used_bytes(slices)
     lists = total // FREE_LIST_PART + slices["entries"] * _DEFERRED_BYTES
-    # A large value is written again only if a part of it is deleted, which is rare.
+    # Count only a quarter of the large values: one is written again only if a part of
+    # it is deleted, which is rare.
     large = tables["values"]["overflow_pages"] * tables["values"]["psize"]
     return total - backlog - large * 3 // 4 + lists + used_bytes(tables["deltas"])
 

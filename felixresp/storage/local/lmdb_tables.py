@@ -8,6 +8,7 @@ from typing import Final
 ENGINE: Final = 0
 STATE: Final = b"state"  # The name of a table, and the key of its one record.
 PAYLOADS: Final = "payloads"
-SLICES: Final = "slices"  # A payload may continue here.
-# Under this number, which no payload has, it lists the slices that are to be deleted.
+SLICES: Final = "slices"  # The table of payloads' ends, which share pages.
+# The key prefix in SLICES of the lists of slices that are yet to be deleted. No payload
+# has this number.
 DEFERRED: Final = bytes(7)

@@ -26,13 +26,13 @@ from felixresp.storage.local.lmdb_tables import DEFERRED, PAYLOADS, SLICES, STAT
 
 _BATCH = 64  # Records written between pauses.
 _DIRTY_BYTES = 16 * MiB  # Changed pages that LMDB may keep in memory, by estimate.
-_CHANGE_BYTES = 128  # What a put or delete adds to them, besides its data.
-# The journal's fsync waits for that of a commit here, so while there is time and space
-# a commit has only so much data.
+_CHANGE_BYTES = 128  # What a put or delete adds to that estimate, besides its data.
+# The journal's fsync waits behind LMDB's. So unless the checkpoint is urgent, it
+# commits after this many bytes.
 _PACED_BYTES = MiB // 2
 _GARBAGE_MAX = 20_000  # Garbage records deleted per checkpoint.
 _GARBAGE_PAGES_MIN = 4  # Even the tightest checkpoint makes progress.
-_SWEPT_BYTES_MAX = 128 * MiB  # A sweep is one transaction.
+_SWEPT_BYTES_MAX = 128 * MiB  # Limited, as a sweep does not commit in between.
 _SLICE_KEY_BYTES = 8
 _DEFERRED_MAX = 240  # Keys in a list of deferred slices: two lists fill a page.
 
@@ -54,17 +54,22 @@ class RowWriter:
         self._file = file
         self._pause = pause
         self._page_bytes: int = env.stat()["psize"]
+
         self._changes = 0
         self._is_paced = False
         self._garbage_bytes = max(garbage_bytes, _GARBAGE_PAGES_MIN * self._page_bytes)
-        self._deferred: list[bytes] = []  # Keys of slices that are not listed yet.
-        # From the first commit on: keeps the last complete checkpoint's pages.
+        # Keys of slices that are to be deleted later, and are not in a stored list yet.
+        self._deferred: list[bytes] = []
+        # A read transaction, open from the first intermediate commit on. It keeps LMDB
+        # from reusing the pages of the last complete checkpoint.
         self._before: lmdb.Transaction[bytes] | None = None
+
         self._begin()
         if is_save_point(STATE, self._cursors["state"].get(STATE)):
             self.close()
             msg = "the last checkpoint is not rolled back yet"
             raise StoreError(msg)
+
         self._last_keys = {
             name: cursor.key() if cursor.last() else b""
             for name, cursor in self._cursors.items()
@@ -82,18 +87,23 @@ class RowWriter:
         self._values_per_page: int = values["entries"] // (values["leaf_pages"] or 1)
 
     def _before_change(self, name: str, key: bytes, size_bytes: int) -> None:
-        """Before a change: commit if the transaction is large enough."""
+        """Commit if the transaction is large enough, then add the coming change to the
+        estimate of its dirty pages."""
         is_due = (
             self._is_paced and self.put_bytes - self._committed_bytes >= _PACED_BYTES
         )
         if (is_due or self._dirty_bytes >= _DIRTY_BYTES) and name != "state":
+            # The save point must be part of the first intermediate commit. Otherwise a
+            # crash would leave half a checkpoint that cannot be undone.
             if self._before is None:
                 self._before = self._env.begin()
                 record = records.seal(STATE, save_point(self._file, self._page_bytes))
                 self._cursors["state"].put(STATE, record)
             self._txn.commit()
             self._begin()
-        # Pages may be half empty, and only neighbouring keys share one.
+
+        # Count the data twice, as pages may be half empty. Count a whole page for each
+        # new range of keys, as only neighbouring keys share one.
         self._dirty_bytes += 2 * size_bytes + _CHANGE_BYTES
         part = key[-1] // (self._values_per_page or 256) if name == "values" else 0
         if (page := (name, key[:-1], part)) not in self._dirty_pages:
@@ -103,7 +113,9 @@ class RowWriter:
     def commit(self) -> None:
         db = self._dbs["state"]
         if self._before and is_save_point(STATE, self._txn.get(STATE, db=db)):
-            self._txn.delete(STATE, db=db)  # A fill leaves the state as it was.
+            # A fill writes no state, so the save point is still there. Put the earlier
+            # state back.
+            self._txn.delete(STATE, db=db)
             if (state := self._before.get(STATE, db=db)) is not None:
                 self._txn.put(STATE, state, db=db)
         self._txn.commit()
@@ -124,8 +136,11 @@ class RowWriter:
         self._after_change()
 
     def _append(self, name: str, key: bytes, data: bytes) -> bool:
-        """Store the record if it comes last in its table. An append leaves full pages;
-        a put splits them, and may leave a single record in each."""
+        """Append the record if its key is the table's highest; return whether it was.
+
+        An append leaves full pages; a put splits them, and may leave a single record in
+        each.
+        """
         if key <= self._last_keys[name]:
             return False
         self._last_keys[name] = key
@@ -139,7 +154,8 @@ class RowWriter:
         if self._append(PAYLOADS, key, data):
             return
         cursor = self._cursors[PAYLOADS]
-        if not cursor.put(key, data, overwrite=False):  # The old one may have slices.
+        # If a payload is being replaced, its slices must be deleted too.
+        if not cursor.put(key, data, overwrite=False):
             self._delete_slices(key, cursor.get(key, b""))
             cursor.put(key, data)
 
@@ -151,7 +167,9 @@ class RowWriter:
         if self._garbage_bytes > 0:
             self._garbage_bytes -= self._page_bytes
             self._txn.delete(key, b"", self._dbs[SLICES])
-        elif self._slices.set_key(key):  # The number of a missing one may be reused.
+        # Defer only a slice that exists. A missing one's number may be reused, and the
+        # later deletion would then hit a live slice.
+        elif self._slices.set_key(key):
             self._deferred.append(key)
             if len(self._deferred) == _DEFERRED_MAX:
                 self._list_deferred()
@@ -195,7 +213,8 @@ class RowWriter:
         """Delete the list at the cursor, with its slices."""
         key, data = self._slices.item()
         self._slices.delete()
-        if records.checksum_ok(key, data):  # Or it might name slices that are in use.
+        # Skip a damaged list: it might name slices that are in use.
+        if records.checksum_ok(key, data):
             for at in range(0, len(data) - records.CHECK_BYTES, _SLICE_KEY_BYTES):
                 self._delete_slice(data[at : at + _SLICE_KEY_BYTES])
                 self._after_change()
@@ -227,7 +246,10 @@ class RowWriter:
                 self._garbage_bytes -= len(data) // FREE_LIST_PART
                 deleted += 1
                 self._after_change()
-        if deleted:  # Only the pages at the ends of the range are left, as copies.
+
+        # Emptied pages are freed, so a range costs only the copies of the pages at its
+        # ends.
+        if deleted:
             self._garbage_bytes -= self._page_bytes
         return deleted
 

@@ -14,7 +14,7 @@ from felixresp.storage.local.damage.file_errors import unusable
 from felixresp.system.files import fsync, sync_directory
 
 _NAME: Final = "restore-unfinished"
-_NAMES: Final = _NAME, "shards-unfinished"  # The second is from before 0.6.0.
+_NAMES: Final = _NAME, "shards-unfinished"  # The second name is from before 0.6.0.
 
 
 def refuse_unfinished(directory: Path) -> None:
@@ -33,7 +33,8 @@ class MarkerFile:
     def read(self) -> dict[int, int] | None:
         if not any(os.path.lexists(self._directory / name) for name in _NAMES):
             return None
-        with suppress(OSError, ValueError, TypeError):  # Its write was interrupted.
+        # If the marker's write was interrupted, it still counts, but has no commits.
+        with suppress(OSError, ValueError, TypeError):
             return dict(json.loads(self._path.read_bytes()))
         return {}
 

@@ -81,6 +81,7 @@ def refuse_lost_end(directory: Path, end: Position) -> None:
     marker = read_sync_marker(directory)
     if marker is None or marker.seq <= end.seq:
         return
+
     numbers = range(end.segment, marker.segment + 1)
     missing = first_missing(directory, numbers)
     if missing is not None:
@@ -88,6 +89,7 @@ def refuse_lost_end(directory: Path, end: Position) -> None:
     else:
         path = segment_path(directory, end.segment)
         what = f"{path} is cut off or damaged at offset {end.offset}"
+
     msg = (
         f"{what}, and with it the last changes, frames {end.seq} to {marker.seq - 1}:"
         " put the file back or restore a backup; to start without these changes,"

@@ -1,6 +1,6 @@
 """Record that the process crashed while LMDB was open, as a damaged page can cause.
 
-The next start then checks every page, also of a large file. So it names the damage,
+The next start then checks every page, even of a large file, and so names the damage
 instead of crashing again and again.
 """
 

@@ -42,9 +42,11 @@ from felixresp.storage.local.lmdb_pages import (
 from felixresp.storage.local.lmdb_rollback import is_save_point
 from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES, STATE
 
-_SMALL: Final = 50_000  # Pages and records that are checked in a tenth of a second.
+# A file with at most this many pages and records is checked in full, which takes about
+# a tenth of a second.
+_SMALL: Final = 50_000
 _OVERFLOW_HEAD: Final = Struct("=Q2xHI")  # Fields: number, flags, count of pages.
-_FLAGS_AT: Final = 4 if sys.byteorder == "little" else 5  # In a record's header.
+_FLAGS_AT: Final = 4 if sys.byteorder == "little" else 5  # Offset in a node header.
 _ABOVE_ALL: Final = b"\xff" * 512  # Longer than any key.
 
 # A page's number, and the range of keys that its parent gives it.
@@ -52,7 +54,7 @@ _Place = tuple[int, bytes, bytes]
 
 
 class _Fault(Exception):
-    """The text says what is wrong."""
+    """Damage that is not that of one page. The message says what is wrong."""
 
 
 def check_structure(database: Path, names: Collection[str], *, whole: bool) -> None:
@@ -62,15 +64,17 @@ def check_structure(database: Path, names: Collection[str], *, whole: bool) -> N
     """
     if not database.exists():
         return
+
     with database.open("rb") as file:
         pages = Pages(file.fileno())
         metas = pages.metas()
         if not any(meta.is_valid for meta in metas):
             return  # LMDB refuses it, unless it is empty or has another layout.
+
         meta = max(metas, key=lambda each: each.commit)
         try:
             if not all(each.is_valid for each in metas):
-                raise BadPage(int(metas[0].is_valid))
+                raise BadPage(int(metas[0].is_valid))  # The first invalid one.
             tables = _tables(database, pages, meta)
             _check_metas(pages, meta, tables)
             _check_version(database, pages, tables)
@@ -107,7 +111,8 @@ def _refusal(database: Path, pages: Pages, meta: Meta, why: str) -> Corrupt:
 
 
 def _tables(database: Path, pages: Pages, meta: Meta) -> dict[bytes, Tree]:
-    """Return the tables, if the first one that felixresp creates is among them."""
+    """Return the tables. Raises Corrupt if the file has some, but lacks ``state``,
+    which felixresp creates first."""
     flags = {
         node.key: node.flags for *_, nodes in pages.walk(meta.main) for node in nodes
     }
@@ -117,8 +122,11 @@ def _tables(database: Path, pages: Pages, meta: Meta) -> dict[bytes, Tree]:
 
 
 def _check_metas(pages: Pages, newer: Meta, tables: dict[bytes, Tree]) -> None:
-    """Raise unless the meta pages have the last two commits. LMDB takes the higher
-    number, and so would go back to the older commit without a word."""
+    """Raise unless the two meta pages have the last two commits.
+
+    LMDB uses the page with the higher commit number, so damage to a number could make
+    it silently go back to the older commit.
+    """
     metas, at = pages.metas(), newer.commit % META_PAGES
     if (
         metas[at] != newer
@@ -127,9 +135,12 @@ def _check_metas(pages: Pages, newer: Meta, tables: dict[bytes, Tree]) -> None:
         or not newer.has_integer_keys
     ):
         raise BadPage(metas.index(newer))
+
     if metas[1 - at].commit >= newer.commit - 1:
         return
-    # A rollback that was interrupted has written back only one of them.
+
+    # The commits may also be further apart if a rollback was interrupted, and has
+    # written back only one meta page. The save point then contains that page.
     for record in _records(pages, tables.get(STATE, newer.main)):
         if is_save_point(STATE, record) and pages.page(1 - at) in record:
             return
@@ -152,8 +163,12 @@ def _records(pages: Pages, tree: Tree) -> Iterator[bytes]:
 def _check_names(
     database: Path, tables: dict[bytes, Tree], names: Collection[str]
 ) -> None:
-    """Raise if a table was renamed, as it would be created again, empty. An earlier
-    release has only fewer tables, and a later one only more."""
+    """Raise if damage has changed a table's name, since opening the file would create
+    that table again, empty.
+
+    The sign is an unknown table together with an absent one: an earlier release only
+    has fewer tables, and a later one only more.
+    """
     found = {name.decode("latin-1"): tree for name, tree in tables.items()}
     unknown = found.keys() - names
     if unknown and (absent := set(names) - found.keys()):
@@ -196,7 +211,10 @@ class _Walk:
             used[number] = 1
 
     def _check_overflow(self, first: int, count: int) -> None:
-        """Note a large record's pages. LMDB frees those that their header names."""
+        """Check and mark a large record's overflow pages.
+
+        The count in their header is what gets marked, because LMDB frees that many.
+        """
         own, flags, stated = _OVERFLOW_HEAD.unpack_from(self._pages.page(first))
         if own != first or flags != OVERFLOW or stated < count:
             raise BadPage(first)
@@ -211,18 +229,23 @@ class _Walk:
         ):
             msg = f"in the header of the table {name!r}"
             raise _Fault(msg)
+
         if not tree.depth:
             leaves: Iterable[_Place] = ()
         else:
             leaves = self._leaves((tree.root, b"", _ABOVE_ALL), tree.depth)
+
         if self._in_full or tree is self._meta.main:
             found = sum(starmap(self._check_leaf, leaves))
         elif name == SLICES:
-            for last in deque(leaves, maxlen=1):  # New slices are numbered after it.
+            # Check only the last leaf, since new slices are numbered after its last
+            # key.
+            for last in deque(leaves, maxlen=1):
                 self._check_leaf(*last)
             return
         else:
             found = sum(self._skim_leaf(name, *leaf) for leaf in leaves)
+
         if found != tree.entries:
             msg = f"the table {name!r} has {found} records instead of {tree.entries}"
             raise _Fault(msg)
@@ -234,10 +257,12 @@ class _Walk:
         if depth == 1:
             yield place
             return
+
         flags, nodes = parse_page(self._pages.page(number), number)
         keys = [low, *[node.key for node in nodes[1:]], high]
         if flags != BRANCH or not _is_ascending(keys):
             raise BadPage(number)
+
         children = [node.child for node in nodes]
         places = zip(children, keys, keys[1:], strict=False)
         if depth == 2:
@@ -254,6 +279,7 @@ class _Walk:
         keys = [node.key for node in nodes]
         if flags != LEAF or keys[0] < low or not _is_ascending([*keys, high]):
             raise BadPage(number)
+
         for node in nodes:
             if node.flags == BIG:
                 overflow = self._pages.overflow(page, node)
@@ -273,13 +299,16 @@ class _Walk:
             or not PAGE_HEAD.size < lower <= upper
         ):
             raise BadPage(number)
+
         offsets = memoryview(page)[PAGE_HEAD.size : lower].cast("H").tolist()
         distinct = set(offsets)
         if min(distinct) != upper or max(distinct) + NODE_HEAD.size > len(page):
             raise BadPage(number)
         if not low <= _key(page, offsets[0]) <= _key(page, offsets[-1]) < high:
             raise BadPage(number)
-        # Loading verifies the keys of the other tables.
+
+        # Loading verifies the keys of all tables but the payloads. So scan only their
+        # leaves, and leaves whose records have overflow pages to mark.
         if name == PAYLOADS or _has_flags(page, offsets):
             self._scan_leaf(number, page, offsets)
         return len(distinct)
@@ -288,12 +317,14 @@ class _Walk:
         """Check the order of a leaf's keys, and note its overflow pages."""
         first_pages, page_bytes, last = [], len(page), b""
         unpack, head_bytes = NODE_HEAD.unpack_from, NODE_HEAD.size
+
         for at in offsets:
             size, flags, key_bytes = unpack(page, at)
             data_at = at + head_bytes + key_bytes
             if (key := page[at + head_bytes : data_at]) <= last:
                 raise BadPage(number)
             last = key
+
             if flags:
                 if flags != BIG or data_at + NUMBER.size > page_bytes:
                     raise BadPage(number)
@@ -301,9 +332,11 @@ class _Walk:
                 first_pages.append(first)
                 if more := (PAGE_HEAD.size + size - 1) // page_bytes:
                     self._mark_used(first + 1, more)
+
         self._mark_each_used(first_pages)
 
     def _check_free_list(self) -> None:
+        """Check the tree of the free list, whose keys are ascending commit numbers."""
         pages, meta, commit = self._pages, self._meta, -1
         for number, page, nodes in pages.walk(meta.free):
             self._mark_used(number)
@@ -315,6 +348,8 @@ class _Walk:
                     raise BadPage(number)
 
     def _check_free_pages(self) -> None:
+        """Check that no free page is in use or listed twice, and that all pages which
+        the file lacks at its end are free."""
         pages, meta = self._pages, self._meta
         used, unwritten = self._used, set()
         for number in pages.free_pages(meta):
@@ -325,13 +360,16 @@ class _Walk:
             else:
                 msg = f"its list of free pages has page {number}, which is not free"
                 raise _Fault(msg)
+
         if len(used) + len(unwritten) <= meta.last_page:
             raise BadPage(len(used))
 
 
 def _has_flags(page: bytes, offsets: list[int]) -> bool:
-    """Whether a record of a leaf has flags, as a large one has."""
-    pick = itemgetter(offsets[0], *offsets)  # With two, it always returns a tuple.
+    """Whether any record of a leaf has flags, as one with overflow pages has."""
+    # The first offset is repeated because itemgetter returns a tuple only for two or
+    # more items.
+    pick = itemgetter(offsets[0], *offsets)
     return any(pick(page[_FLAGS_AT:]))
 
 

@@ -1,7 +1,7 @@
-"""Tell by their keys whether folders without an identity are in their places.
+"""Tell by their keys whether shard folders without an identity file are in place.
 
-Release 0.3.0 wrote none. There a shard has keys of other slots only from a split until
-its next start, and the shard that was split from it has each of them too.
+Release 0.3.0 wrote no identity files. In that release a shard has keys of other slots
+only between a split and its next start, and the new shard has each of those keys too.
 """
 
 from __future__ import annotations
@@ -27,7 +27,9 @@ def opened(folder: Path) -> Iterator[Keyspace]:
     clean = store.open(keyspace).clean
     try:
         yield keyspace
-    finally:  # The server must still learn of a crash: it decides about the claims.
+    finally:
+        # After a crash, do not mark the store as cleanly stopped: the server must still
+        # learn of the crash, which decides what becomes of the claims.
         (store.close if clean else store.discard)()
 
 
@@ -38,14 +40,20 @@ def check_contents(
     shard_map = ShardMap(list(folders))
     # By shard: keys of its slots that lie in another folder, and that folder.
     copies: dict[int, dict[tuple[int, bytes], Path]] = {s.id: {} for s in folders}
+
     for shard, folder in sorted(folders.items()):
+        # The shard may have keys of the slots that it had when it was created, unless
+        # it has reported that it dropped those of other shards.
         report, widest = reports.get(shard.id), even_shards(shard.id + 1)[shard.id]
         if report and report.pruned == shard.last_slot - shard.first_slot + 1:
             widest = shard
+
         with opened(folder) as keyspace:
+            # Keys of this shard that lie in earlier folders must be here too.
             for (db, key), other in copies.pop(shard.id).items():
                 if key not in keyspace.databases[db]:
                     raise _misplaced(other, shard.id)
+
             for db, key in _keys(keyspace):
                 slot = key_slot(db, key)
                 owner = shard_map.slot_ids[slot]
@@ -56,8 +64,11 @@ def check_contents(
                 ):
                     raise _misplaced(folder, owner)
                 copies[owner][db, key] = folder
+
         del keyspace
-        gc.collect()  # A keyspace has cycles, and all of them may not fit in memory.
+        # Free each keyspace, which has cycles, before the next is loaded: together they
+        # may not fit in memory.
+        gc.collect()
 
 
 def _keys(keyspace: Keyspace) -> Iterator[tuple[int, bytes]]:

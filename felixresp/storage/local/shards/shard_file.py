@@ -77,14 +77,15 @@ def has_map(directory: Path) -> bool:
 
 
 def read_shards(directory: Path) -> list[Shard]:
-    """Raises StoreError."""
+    """Return the shards of the map. Raises StoreError."""
     return list(read_map(directory).shards)
 
 
 def read_map(directory: Path) -> MapFile:
-    """Raises StoreError."""
+    """Read and check the map; without a file there is one shard. Raises StoreError."""
     if not has_map(directory):
         return MapFile(even_shards(1))
+
     path = directory / MAP_FILE
     try:
         found = json.loads(path.read_bytes())
@@ -95,6 +96,7 @@ def read_map(directory: Path) -> MapFile:
     except (OSError, ValueError, LookupError, TypeError) as error:
         msg = f"cannot read {path}: {error}; put the file back or restore a backup"
         raise Corrupt(advice.with_repair(msg, directory)) from None
+
     if not _gives_each_slot_one_shard(shards):
         msg = f"{path} does not give each slot one shard; put the file back"
         raise Corrupt(advice.with_repair(msg, directory))
@@ -120,6 +122,8 @@ def encode_map(new: MapFile) -> str:
 
 
 def write_barrier(directory: Path) -> None:
+    """Put a plain file in place of LMDB's folder, so that earlier releases refuse the
+    directory."""
     write_durably(database_path(directory).parent, _BARRIER)
 
 
@@ -133,6 +137,7 @@ def check_unmapped(directory: Path) -> None:
             f" {MAP_FILE}, and start a server there with --shards"
         )
         raise Misplaced(msg)
+
     barrier = database_path(directory).parent
     with suppress(OSError):  # Opening the store says what is wrong with it.
         is_barred = barrier.is_file() and barrier.read_bytes() == _BARRIER.encode()
@@ -162,9 +167,12 @@ def finish_map_change(directory: Path) -> MapFile:
         _narrow_identities(directory, found)
     elif found.pending or not found.store:
         found = _write_identities(directory, found)
+
     for shard in found.shards:
         check_folder(directory, found, shard)
     if found.pending:
+        # Clear the pending change last. After a crash before this, the next start
+        # finishes the change; cleared too early, it would refuse the folders.
         write_map(directory, found := found._replace(pending=""))
     return found
 
@@ -180,6 +188,7 @@ def refuse_unmapped_folders(directory: Path, found: MapFile) -> None:
 
 
 def _narrow_identities(directory: Path, found: MapFile) -> None:
+    """After a split, give each split shard's identity its smaller range of slots."""
     for shard in found.shards:
         folder, new = shard_folder(directory, shard.id), found.identity(shard)
         old = read_identity(folder)
@@ -190,19 +199,25 @@ def _narrow_identities(directory: Path, found: MapFile) -> None:
 def _write_identities(directory: Path, found: MapFile) -> MapFile:
     """Give each folder its identity, once all are known to be in their places."""
     folders = {shard: shard_folder(directory, shard.id) for shard in found.shards}
-    # A grow by 0.3.0 removes the map's ID, and narrows no identity.
+    # ``shards grow`` of release 0.3.0 removes the store's ID from the map, and leaves
+    # the identities with their old, wider slots. Take the ID from shard 0 then.
     store, first = found.store, read_identity(shard_folder(directory, 0))
     if not store and first and first.last_slot > min(folders).last_slot:
         store = first.store
+
     for shard, folder in folders.items():
         if old := read_identity(folder):
             wide = shard._replace(last_slot=max(shard.last_slot, old.last_slot))
             check_folder(directory, found._replace(store=store), wide)
         elif found.pending != CREATE and not _starts_empty(folder):
             require_data(folder)
+
     if found.pending == CREATE:
         write_barrier(directory)
     check_contents(folders, _read_reports(directory))
+
+    # Store the ID in the map before any identity has it. Otherwise a rerun after a
+    # crash would choose another ID, and refuse those folders as another store's.
     if not found.store:
         found = MapFile(found.shards, store or new_store_id(), ADOPT)
         write_map(directory, found)
@@ -252,6 +267,7 @@ class ShardFile:
         self._lock = Lock(directory, Disk())
         if not is_target:
             refuse_unfinished(directory)
+
         try:
             if not has_map(directory):
                 check_unmapped(directory)
@@ -260,7 +276,8 @@ class ShardFile:
                     return
                 new = MapFile(even_shards(count), new_store_id(), CREATE)
                 write_map(directory, new)
-            # It may have to load all data, and systemd's watchdog needs the loop.
+            # Run on a thread: this may load all data, and the event loop must keep
+            # notifying systemd's watchdog.
             await asyncio.to_thread(finish_map_change, directory)
         except OSError as error:
             raise unusable(directory, error) from None
@@ -280,6 +297,7 @@ class ShardFile:
         if self._here is None:
             primaries = {shard.id: self._primaries(shard.id) for shard in shards}
             return Survey(shards, primaries, {}, (), ())
+
         running = {
             id_: [
                 Running(Process(f"{id_:040}", "", self._here.port + id_), True, False)
@@ -289,12 +307,13 @@ class ShardFile:
         return Survey(shards, running, {self._here: True}, (), ())
 
     def _primaries(self, shard: int) -> list[Running]:
-        """For a tool: the process that has locked the shard, by its ID."""
+        """Return the process that has locked the shard, if any, with its pid as its ID.
+        Used by tools, which run no shards themselves."""
         pid = lock_holder(shard_directory(self._directory, shard))
         return [Running(Process(str(pid), "", 0), True, False)] if pid else []
 
     async def save_reports(self, reports: Mapping[int, Report]) -> None:
-        """Not durable, and skipped on a full disk."""
+        """Save the reports, without an fsync. On a full disk they are skipped."""
         old = await self.read_reports()
         merged = dict(old)
         for id_, report in reports.items():

@@ -17,7 +17,8 @@ from felixresp.storage.local.lmdb_file import database_path
 from felixresp.system.files import fsync
 
 IDENTITY_FILE: Final = "identity.json"
-START_EMPTY: Final = "start-empty"  # The operator's file: give the lost keys up.
+# An operator creates this file to start a shard without its lost keys.
+START_EMPTY: Final = "start-empty"
 
 
 class Identity(NamedTuple):
@@ -29,7 +30,7 @@ class Identity(NamedTuple):
 
 
 def read_identity(folder: Path) -> Identity | None:
-    """Raises Misplaced."""
+    """Return the folder's identity, or None if it has none. Raises Misplaced."""
     path = folder / IDENTITY_FILE
     try:
         found = json.loads(path.read_bytes())
@@ -106,7 +107,9 @@ def require_identity(folder: Path, expected: Identity, map_path: Path) -> None:
         )
     else:
         return
-    # No other store has nearly the same random ID.
+
+    # Store IDs are random, so one that differs in a single character is damaged, not
+    # another store's. A repair can fix that.
     if found and sum(map(ne, found.store, expected.store)) == 1:
         msg = with_repair(msg, folder)
     raise Misplaced(msg)
@@ -119,5 +122,6 @@ def write_durably(path: Path, text: str) -> None:
         file.write(text)
         file.flush()
         fsync(file.fileno())
+    # Rename only after the fsync, or a crash could leave an empty file in its place.
     new.replace(path)
     Disk().sync_directory(path.parent)

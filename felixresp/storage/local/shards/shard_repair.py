@@ -34,7 +34,7 @@ class Layout(NamedTuple):
 
 
 def find_layout(directory: Path) -> Layout:
-    """Return the folders with data, and how to mend the files. Raises StoreError."""
+    """Return the folders with data, and the files to repair. Raises StoreError."""
     refuse_unfinished(directory)
     used = shard_file.used_folders(directory)
     if not shard_file.has_map(directory) and (
@@ -42,10 +42,12 @@ def find_layout(directory: Path) -> Layout:
     ):
         shard_file.check_unmapped(directory)
         return Layout({even_shards(1)[0]: directory}, {})
+
     identities = {
         id_: own for id_, folder in used.items() if (own := _identity(folder))
     }
     found, rewrites = _repair_map(directory, used, identities)
+
     folders = {}
     for shard in found.shards:
         folder = shard_file.shard_folder(directory, shard.id)
@@ -83,24 +85,29 @@ def _repair_identity(
 def _repair_map(
     directory: Path, used: dict[int, Path], identities: dict[int, Identity]
 ) -> tuple[MapFile, dict[Path, str]]:
+    """Return the map, and its new text by its path if the file is damaged."""
     path, stored = directory / MAP_FILE, None
     if shard_file.has_map(directory):
         with suppress(Corrupt):
             stored = shard_file.read_map(directory)
+
     stores = Counter(
         each.store for each in (stored, *identities.values()) if each and each.store
     )
     ids = [id_ for id_, folder in used.items() if not (folder / NEW_FOLDER).exists()]
-    # The number of shards decides on their slots. Should the last folder be missing,
-    # the identity of the one that it was split from disagrees.
+    # The slots follow from the number of shards. If the last folder is missing, that
+    # number is too low, but then the identity of the shard that it was split from
+    # disagrees with the rebuilt map.
     rebuilt = MapFile(
         even_shards(max(ids, default=0) + 1),
         max(stores, key=stores.__getitem__, default=""),
     )
     text = shard_file.encode_map(rebuilt)
+
     if stored is not None and not _is_one_byte_off(path, text):
         shard_file.refuse_unmapped_folders(directory, stored)
         return stored, {}
+
     if not any(
         own[:4] == rebuilt.identity(shard)[:4]
         for shard in rebuilt.shards
