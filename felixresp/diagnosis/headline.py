@@ -14,6 +14,7 @@ def queues_headline(overview: Overview) -> str:
     if lists.unconsumed:
         count += lists.count
         queues = counted(count, "queue")
+
     if look:
         some = queues if count == 1 else f"{number(look)} of {queues}"
         return f"{some} {'needs' if look == 1 else 'need'} attention"
@@ -43,8 +44,8 @@ def _trouble(overview: Overview) -> str:
 
 
 def counted_streams(overview: Overview) -> str:
-    """Count the queues that have a state: beside lists, they are called streams,
-    unless one has several."""
+    """Count the queues other than lists. If there are lists too, they are called
+    "streams", unless a queue has several streams."""
     are_streams = overview.lists.count > 0 and overview.count == overview.streams
     return counted(overview.count, "stream" if are_streams else "queue")
 

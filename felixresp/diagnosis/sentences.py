@@ -23,12 +23,14 @@ def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
     text = describe(stream, group, now) if describe else _counts(group)
     if group.state == "runs":  # Otherwise a long delay is among the side notes.
         text = " ".join((*long_delays(group), text))
+
     where = "" if badge(group.state).is_of_all_partitions else share(stream, group)
     if describe and where:
         some = affected(stream, group)
         added = sum(one.added_rate for one in stream.streams if one.key in some)
         part = replace(stream, added_rate=added), as_group(list(some.values()))
         text = f"In {where}: {describe(*part, now)}"
+
     if reason and (group.state == "dying" or not group.failing_id):
         text += f" Top reason: “{reason}”."
     if group.failing_id:
