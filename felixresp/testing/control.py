@@ -32,7 +32,7 @@ class ServerError(Exception):
 
 
 class Control:
-    """Its methods raise ServerError."""
+    """The control connection to one server. Its methods raise ServerError."""
 
     def __init__(self, url: str) -> None:
         self.holders = self.outages = 0
@@ -43,7 +43,9 @@ class Control:
     def send(self, *commands: Request) -> Any:
         """Return the last reply, or raise the first error."""
         with self._lock, _as_server_error():
-            with suppress(FatalError):  # If the server has closed it, it reconnects.
+            # If the server has closed the connection, this PING fails, and the next
+            # request reconnects.
+            with suppress(FatalError):
                 self._client.ask_all([("PING",)])
             return checked(self._client.ask_all(commands))[-1]
 
@@ -60,7 +62,8 @@ class Control:
         self.send(("DEBUG", "ADVANCE", round(seconds * 1000)))
 
     def reset(self) -> None:
-        # In a transaction, because a worker that still runs creates its stream again.
+        # Use a transaction, or a worker that still runs could create its stream again
+        # between the flush and the reset of the clock.
         self.send(("MULTI",), ("FLUSHALL",), ("DEBUG", "ADVANCE", "RESET"), ("EXEC",))
 
     def reconnect(self, password: str) -> None:
@@ -91,7 +94,11 @@ def control_of(url: str) -> Iterator[Control]:
 
 
 def _address(url: str) -> _Address:
-    """The same for all databases and users of a server. A fork needs its own socket."""
+    """Return the key of a server's control connection.
+
+    It is the same for all databases and users, but has our PID, because a forked
+    process needs its own socket.
+    """
     with _as_server_error():
         parts = ServerUrl.parse(url)
     host = "127.0.0.1" if parts.host == "localhost" else parts.host

@@ -67,8 +67,11 @@ def outage(url: str) -> Iterator[Outage]:
         except ServerError as error:
             msg = f"an outage needs a server for tests, and its admin user: {error}"
             raise ServerError(msg) from None
+
         earlier = control.send(("CONFIG", "GET", "maxclients"))
-        control.send(("CONFIG", "SET", "maxclients", 1))  # The control's connection.
+        # Leave room only for the control connection. Do so before the kill, or clients
+        # could reconnect.
+        control.send(("CONFIG", "SET", "maxclients", 1))
         control.outages += 1
         try:
             control.send(("CLIENT", "KILL", "SKIPME", "yes"))

@@ -18,7 +18,7 @@ from felixresp.cli.temporary_server import (
 from felixresp.system.support import IS_POSIX
 from felixresp.testing.control import Control, ServerError, control_of
 
-_PAUSE_MS = 120_000  # It ends with the kill.
+_PAUSE_MS = 120_000  # Long enough for SAVE; the pause ends when the server is killed.
 _NO_SERVER = "felixresp's server needs Linux or macOS; on Windows, run the tests in WSL"
 
 running: dict[str, Server] = {}  # By URL.
@@ -64,6 +64,7 @@ class Server:
             self._process = TemporaryServer(*TEST_FLAGS, *flags)
         except DidNotStart as error:
             raise ServerError(str(error)) from None
+
         self.url = self._process.url
         self._held = ExitStack()
         self._controls: dict[int, Control] = {}  # By PID, since a runner may fork.
@@ -115,10 +116,12 @@ class Server:
         if not self._process.is_ours:
             msg = "only the process that has started the server can restart it"
             raise ServerError(msg)
+
         with control_of(self.url) as control:
             if control.outages:  # A client could take the only connection first.
                 msg = "restart the server before or after the outage, not within it"
                 raise ServerError(msg)
+
             state = _read_state(control)
             _save(control)
             try:
@@ -160,6 +163,8 @@ def _read_state(control: Control) -> State:
 
 def _save(control: Control) -> None:
     """Make all writes durable, and let the server acknowledge no further ones."""
+    # Pause first, or a write that is acknowledged after the SAVE could be lost in the
+    # kill.
     control.send(("CLIENT", "PAUSE", _PAUSE_MS, "WRITE"))
     try:
         control.send(("SAVE",))
