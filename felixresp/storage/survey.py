@@ -97,7 +97,7 @@ class StoredMap(Protocol):
         ...
 
     async def save_homes(self, old: Homes, new: Homes) -> None:
-        """Replace the homes by ``new``, unless another node has changed ``old``."""
+        """Replace the homes ``old`` by ``new``, unless another node changed them."""
         ...
 
     async def report_unreachable(self, here: Machine, peers: Sequence[Machine]) -> None:

@@ -63,7 +63,7 @@ class Control:
 
     def reset(self) -> None:
         # Use a transaction, or a worker that still runs could create its stream again
-        # between the flush and the reset of the clock.
+        # after the flush. The clock is reset only if the server is empty.
         self.send(("MULTI",), ("FLUSHALL",), ("DEBUG", "ADVANCE", "RESET"), ("EXEC",))
 
     def reconnect(self, password: str) -> None:

@@ -118,7 +118,9 @@ class Server:
             raise ServerError(msg)
 
         with control_of(self.url) as control:
-            if control.outages:  # A client could take the only connection first.
+            # An outage allows one connection. After the restart, a client could take
+            # it before the control connection is back.
+            if control.outages:
                 msg = "restart the server before or after the outage, not within it"
                 raise ServerError(msg)
 
@@ -128,7 +130,8 @@ class Server:
                 self._process.restart(state)
             except DidNotStart as error:
                 raise ServerError(str(error)) from None
-            with suppress(ServerError):  # If it is locked out, its next use says so.
+            # If an ACL rule locks the control connection out, its next use raises.
+            with suppress(ServerError):
                 control.reconnect(state.settings["requirepass"])
 
     def close(self) -> None:

@@ -120,7 +120,7 @@ class ChunkReader:
             _, key_bytes, data_bytes = _RECORD.unpack_from(chunk, at)
             data_at = at + _RECORD.size + key_bytes
             key, at = chunk[at + _RECORD.size : data_at], data_at + data_bytes
-            # The server may be of a later release.
+            # Skip records of an unknown version: the server may be of a later release.
             if records.is_known(chunk[data_at]):
                 record = chunk[data_at : at - records.CHECK_BYTES]
                 self.inventory.add(self._table, key, record)

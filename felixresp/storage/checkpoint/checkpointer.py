@@ -205,7 +205,7 @@ class Checkpointer:
             return False
 
         # A rewrite or a backup wants checkpoints to wait: start one only if the journal
-        # cannot go on without it.
+        # needs it urgently, or has grown too long.
         if self.postponed or (self.held and self._retry_ms is None):
             limits = self._limits
             late_bytes = limits.journal_max_bytes
@@ -347,8 +347,8 @@ class Checkpointer:
         self._requested = True
 
     def ask(self) -> None:
-        """Begin a checkpoint now, or else once the running checkpoint, the rewrite or
-        the backup that is in its way has ended."""
+        """Begin a checkpoint now. If one is running, or a rewrite or backup holds
+        checkpoints back, request it for later."""
         if self._checkpoint is None and not (self.postponed or self.held):
             self.begin()
         else:
@@ -412,7 +412,7 @@ class Checkpointer:
         self._stored_bytes = self._snapshot_bytes
 
         # Only now that the checkpoint is durable may its nodes be evicted and the
-        # journal before it be discarded. Any earlier, they were the only copies.
+        # journal before it be discarded: until now, there was no other copy.
         checkpoint.free_nodes()
         self._journal.forget(checkpoint.state)
         self._journal.recheck_space()

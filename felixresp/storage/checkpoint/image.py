@@ -111,8 +111,8 @@ Pause = Callable[[], bool]
 class WriteFailed(Exception):
     """The transaction was not committed, or PostgreSQL did not confirm it.
 
-    The records may therefore have been stored after all. So the next checkpoint also
-    deletes those whose data has been removed from memory by then.
+    In the second case the records may have been stored after all. So the next
+    checkpoint also deletes those whose data has been removed from memory by then.
     """
 
     # Advice that is appended to the message; empty if the message already has some.
@@ -506,8 +506,8 @@ def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
         key = own_key + pack_id(dropped.first)
         writer.delete("nodes", key)
         writer.delete("payloads", key)
-    # Schedule nodes share the table of payloads. Writing the schedule here keeps all
-    # deletions of payloads before all puts.
+    # The schedule's nodes have the same kind of key in ``payloads``. Writing it here
+    # keeps all deletions before all puts, so that none removes a new payload.
     if stream.schedule is not None:
         _write_schedule(writer, own_key, stream.schedule)
     for node in stream.nodes:

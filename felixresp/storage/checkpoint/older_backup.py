@@ -54,7 +54,8 @@ def keep_older(path: Path, missing: Sequence[MissingPayload]) -> Path | None:
         unfinished.rename(target)
     finally:
         _remove(unfinished)
-    # The copy's name must be durable before the caller replaces the original.
+    # The copy's name must be durable before the caller replaces the original, or a
+    # crash could lose the older backup.
     sync_directory(target.absolute().parent)
     return target
 

@@ -180,7 +180,7 @@ def find_frame(
     data: mmap, offset: int, salt: bytes, seq_min: int
 ) -> tuple[int, Frame] | None:
     """Return the offset and frame of the first valid one at or after ``offset``."""
-    # Before Python 3.11.4, mmap.find() reads one byte past its range, and crashes if
+    # Before Python 3.11.5, mmap.find() reads one byte past its range, and crashes if
     # that is unmapped. No frame can begin in the last bytes anyway.
     end = len(data) - len(_MAGIC)
     at = data.find(_MAGIC, offset, end)

@@ -26,7 +26,8 @@ from felixresp.storage.formats.records import RECORD_VERSION
 
 # --- the journal; each change begins with its kind and the stream
 
-_SCHEDULED: Final = Layout("BQ16sq?", 1)  # Ticket, due ms, opens; the raw entry.
+# Ticket, due ms, whether it opens a node; the raw entry.
+_SCHEDULED: Final = Layout("BQ16sq?", 1)
 _UNSCHEDULED: Final = Layout("BQ16s", 1)  # The node's first ticket; the positions.
 _CRON_DELETED: Final = Layout("BQ", 1)  # The name.
 _CRON_ADVANCED: Final = Layout("BQqq", 1)  # Next ms, since ms; the name.

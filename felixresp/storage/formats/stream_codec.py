@@ -44,7 +44,7 @@ if COMPILED:
     from felixresp import native
 
 _KIND: Final = Appended.KIND  # A class lookup would cost as much as the packing.
-# Fields: kind, stream, id, listpack bytes, opens and entry length.
+# Fields: kind, stream, id, listpack bytes, whether it opens a node, and entry length.
 _APPENDED: Final = Struct("<BQ16sQ?Q")
 
 

@@ -69,7 +69,7 @@ class DiskSpace:
         """Choose the size of segments by the space that is free at the start."""
         self.bytes = self.free_bytes()
         self._share_bytes = self.bytes // self._shards
-        # Whole MiB, because segments are zeroed a MiB at a time.
+        # Round down to whole MiB, but to at least one.
         part = max(self._share_bytes // _SEGMENT_PART // MiB, 1) * MiB
         self.segment_bytes = min(self._settings.journal_segment_bytes, part)
 

@@ -28,8 +28,8 @@ from felixresp.storage.local.segments import READY_MIN, JournalWriter, Prealloca
 _KEPT_PART: Final = 2
 _EXHAUSTED_PART: Final = 4
 _DELETIONS_BYTES: Final = 64 * 1024  # Half of it is for claim expiries and the like.
-# When the journal takes its space back, it leaves a quarter of what was free, and at
-# least 1 MiB, for the checkpoint that stores a large deletion.
+# When the journal takes its space back, it leaves a quarter of what was free once it
+# had lent, and at least 1 MiB, for the checkpoint that stores a large deletion.
 _WITHHELD_PART: Final = 4
 # A write may take twice its size in pages, and as much again in the reserve.
 _GROWTH: Final = 4
@@ -140,7 +140,7 @@ class FullDisk:
         """Extend the last segment if needed; tell whether the journal takes writes."""
         writer, segment_bytes = self._writer, self._space.segment_bytes
         least_bytes = segment_bytes // _EXHAUSTED_PART
-        # The last ready segment will be lent to the checkpoint, so it does not count.
+        # After a checkpoint did not fit, the last ready segment is kept for its retry.
         if self.failures and self._preallocator.ready == 1:
             return writer.remaining_bytes >= least_bytes
         if not self._lacks_segment:
@@ -168,11 +168,12 @@ class FullDisk:
         room_bytes = self._room_bytes() + preallocator.ready_bytes
         room_bytes -= space.segment_bytes // _KEPT_PART
 
-        # The last ready segment will be lent to the checkpoint, so it does not count.
+        # After a checkpoint did not fit, the last ready segment is kept for its retry.
         if self.failures and preallocator.ready:
             room_bytes -= space.segment_bytes
-            # Another program took the probe's space, so no checkpoint will fit anyway,
-            # and the data's growth need not be limited.
+            # The retry has failed too, without borrowing that segment, so another
+            # program took the probe's space. Then no checkpoint fits anyway, and the
+            # data's growth need not be limited.
             if self.failures > 1:
                 return room_bytes
 

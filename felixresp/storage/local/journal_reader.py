@@ -110,7 +110,8 @@ class JournalReader:
     def _damaged(self, bad: Position, later: int, segment: int) -> Corrupt:
         """Return the error for a damaged frame that the valid frame ``later`` follows.
 
-        The message names that frame's segment, as the file may be from another journal.
+        If ``later`` is in another segment, the message names that file too, as it may
+        be from another journal.
         """
         where = ""
         if segment != bad.segment:

@@ -72,7 +72,7 @@ class Splitter:
             head = seal(key, _HEAD.pack(_MARK, number, 1))
             return head + payload[:start], ((number + b"\0", payload[start:]),)
 
-        # The payload is about one page or less: all of it goes into equal slices.
+        # The payload would fit on one page: all of it goes into equal slices.
         way = bisect_left(self._limits, size)
         if way == len(_WAYS):
             return payload, ()

@@ -388,7 +388,7 @@ class CheckpointFile:
     def sparse_bytes(self, data_bytes: int) -> int:
         """Estimate the unused space inside the pages of ``values``; 0 if unknown.
 
-        ``data_bytes`` is the size in memory of the keys that those pages store.
+        ``data_bytes`` is the size of all data in memory, which includes these records.
         """
         try:
             return lmdb_space.sparse_bytes(self._statistics()["values"], data_bytes)
@@ -552,8 +552,9 @@ class CheckpointFile:
         with self._writer(pause) as rows:
             image.write(rows, values, dropped)
             garbage_remains = rows.sweep()
-            # The state comes last, because it replaces the save point. Any earlier, a
-            # crash could leave a partial checkpoint that counts as complete.
+            # The state comes last, because it replaces the save point. If it were
+            # committed before other records, a crash could leave a partial checkpoint
+            # that counts as complete.
             rows.put("state", STATE, records.encode_state(state))
         self.written_bytes = rows.put_bytes
         return garbage_remains

@@ -150,8 +150,8 @@ class Rewriter:
         return space.lacks_for_copy(size_bytes) <= space.database_bytes
 
     def _copy_bytes(self) -> int:
-        """Estimate the size of a copy. It is judged by the keys of the last checkpoint,
-        because it also has those whose deletion is not stored yet."""
+        """Estimate the size of a copy from the keys of the last checkpoint, because a
+        copy also has the keys whose deletion is not stored yet."""
         if self._checkpointer.deleting:
             return self._space.used_bytes
         return self._space.used_bytes - self._database.sparse_bytes(self._stored_bytes)

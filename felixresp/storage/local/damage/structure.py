@@ -307,8 +307,8 @@ class _Walk:
         if not low <= _key(page, offsets[0]) <= _key(page, offsets[-1]) < high:
             raise BadPage(number)
 
-        # Loading verifies the keys of all tables but the payloads. So scan only their
-        # leaves, and leaves whose records have overflow pages to mark.
+        # Loading verifies the keys of all tables but the payloads. So scan only the
+        # leaves of the payloads, and those with overflow pages to mark.
         if name == PAYLOADS or _has_flags(page, offsets):
             self._scan_leaf(number, page, offsets)
         return len(distinct)

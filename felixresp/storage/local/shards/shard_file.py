@@ -171,8 +171,8 @@ def finish_map_change(directory: Path) -> MapFile:
     for shard in found.shards:
         check_folder(directory, found, shard)
     if found.pending:
-        # Clear the pending change last. After a crash before this, the next start
-        # finishes the change; cleared too early, it would refuse the folders.
+        # Clear the pending change last, so that a start after a crash finishes it.
+        # Otherwise that start would refuse the folders that are not updated yet.
         write_map(directory, found := found._replace(pending=""))
     return found
 
@@ -216,8 +216,8 @@ def _write_identities(directory: Path, found: MapFile) -> MapFile:
         write_barrier(directory)
     check_contents(folders, _read_reports(directory))
 
-    # Store the ID in the map before any identity has it. Otherwise a rerun after a
-    # crash would choose another ID, and refuse those folders as another store's.
+    # Store the ID in the map before any identity has it. Otherwise a start after a
+    # crash would find no ID in the map, and refuse those folders as another store's.
     if not found.store:
         found = MapFile(found.shards, store or new_store_id(), ADOPT)
         write_map(directory, found)
