@@ -106,6 +106,31 @@ def test_a_backup_under_load_is_whole_or_fails(
             )
 
 
+@pytest.mark.slow
+def test_a_failed_backup_keeps_older_files_whose_index_is_unreadable(
+    tmp_path, monkeypatch
+):
+    folder = tmp_path / "backup"
+
+    def fail(*_):
+        msg = "ERR no backup"
+        raise ReplyError(msg)
+
+    with Node(tmp_path / "data", shards=2) as node:
+        assert main(["backup", node.url, str(folder)]) == 0
+        (folder / "backup.json").write_text("{")
+        before = contents(folder)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(backup_download, "ask_together", fail)
+            assert main(["backup", node.url, str(folder)]) == 1
+        assert contents(folder) == before
+
+        assert main(["backup", node.url, str(folder)]) == 0
+    files = sorted(contents(folder))
+    assert files == ["backup.json", "shard-0.2.backup", "shard-1.2.backup"]
+
+
 def test_the_first_request_waits_for_a_primary_too():
     replies = [[7000, 7001], ReplyError("TRYAGAIN shard 0 has no owner that answers")]
     server = SimpleNamespace(ask_all=lambda _: [replies.pop()])
