@@ -165,6 +165,25 @@ def test_an_operator_can_give_up_the_keys_of_a_lost_folder(data, is_old):
     assert not (data / "shard-1/start-empty").exists()
 
 
+@pytest.mark.parametrize("step", ["write_identity", "opened"])
+def test_an_empty_start_that_is_killed_can_be_repeated(data, monkeypatch, step):
+    def die(*_):
+        raise Killed
+
+    kept = [key for key in keys_in(data) if key in (KEYS[0], KEYS[2])]
+    empty(data / "shard-1")
+    (data / "shard-1/start-empty").touch()
+    with monkeypatch.context() as patch:
+        patch.setattr(shard_file, step, die)
+        with pytest.raises(Killed):
+            start(data)
+
+    start(data)
+
+    assert keys_in(data) == kept
+    assert not (data / "shard-1/start-empty").exists()
+
+
 def test_new_volumes_may_be_mounted_beforehand(tmp_path):
     for id_ in range(4):
         (tmp_path / f"shard-{id_}/lost+found").mkdir(parents=True)

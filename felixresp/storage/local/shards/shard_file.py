@@ -150,8 +150,11 @@ def check_folder(directory: Path, found: MapFile, shard: Shard) -> None:
     """Raise Misplaced unless the shard's folder has its data."""
     folder = shard_folder(directory, shard.id)
     try:
-        if _starts_empty(folder):
+        if _wants_empty_store(folder):
+            # Write the identity first. After a crash, the next start would refuse a
+            # store without one.
             write_identity(folder, found.identity(shard))
+            _create_empty_store(folder)
             (folder / START_EMPTY).unlink()
         require_identity(folder, found.identity(shard), directory / MAP_FILE)
     except OSError as error:
@@ -209,7 +212,9 @@ def _write_identities(directory: Path, found: MapFile) -> MapFile:
         if old := read_identity(folder):
             wide = shard._replace(last_slot=max(shard.last_slot, old.last_slot))
             check_folder(directory, found._replace(store=store), wide)
-        elif found.pending != CREATE and not _starts_empty(folder):
+        elif found.pending != CREATE:
+            if _wants_empty_store(folder):
+                _create_empty_store(folder)
             require_data(folder)
 
     if found.pending == CREATE:
@@ -227,12 +232,14 @@ def _write_identities(directory: Path, found: MapFile) -> MapFile:
     return found
 
 
-def _starts_empty(folder: Path) -> bool:
-    """Create an empty store if the operator asks for that, and there is no other."""
-    if not os.path.exists(folder / START_EMPTY) or has_data(folder):
-        return False
+def _wants_empty_store(folder: Path) -> bool:
+    """Whether the operator asks for an empty store, and there is no other."""
+    return os.path.exists(folder / START_EMPTY) and not has_data(folder)
+
+
+def _create_empty_store(folder: Path) -> None:
     with opened(folder):
-        return True
+        pass
 
 
 def used_folders(directory: Path) -> dict[int, Path]:
