@@ -97,10 +97,10 @@ class SettingTable:
         if not is_primary:
             msg = "another server owns the data"
             raise StoreError(msg)
-        for name, kept in changed.items():
+        for name, row in changed.items():
             self._rows.pop(name, None)
-            if kept is not None:
-                self._rows[name] = kept
+            if row is not None:
+                self._rows[name] = row
 
     async def _undo(self, before: Mapping[bytes, SharedSettings | None]) -> None:
         with suppress(TooLarge):  # Then the statement to undo was refused too.
@@ -110,8 +110,8 @@ class SettingTable:
         """False if this server is deposed: nothing was written."""
         self._number += 1
         names = list(changed)
-        started = [self._mask(kept and kept.started) for kept in changed.values()]
-        values = [self._mask(kept and kept.value) for kept in changed.values()]
+        started = [self._mask(row and row.started) for row in changed.values()]
+        values = [self._mask(row and row.value) for row in changed.values()]
         args = self._node, self._number, names, started, values
         size = sum(len(value or b"") for value in values)
         statement = _PUT.format(durable=self._address.durable_sql)
@@ -127,8 +127,8 @@ class SettingTable:
         salt = token_bytes(_SALT_BYTES)
         return salt + self._xor(salt, text)
 
-    def _unmask(self, hidden: bytes) -> bytes:
-        return self._xor(hidden[:_SALT_BYTES], hidden[_SALT_BYTES:])
+    def _unmask(self, masked: bytes) -> bytes:
+        return self._xor(masked[:_SALT_BYTES], masked[_SALT_BYTES:])
 
     def _xor(self, salt: bytes, text: bytes) -> bytes:
         """XOR with a key stream: masks and unmasks."""

@@ -36,7 +36,7 @@ class BackupReader:
         self._link = Link(links, _SILENCE_S, **_SESSION)
         self._table = table
         self._state = state
-        self._left = deque((name, Page.first(b"")) for name in NAMES)
+        self._unread = deque((name, Page.first(b"")) for name in NAMES)
 
     def chunks(self, loop: asyncio.AbstractEventLoop) -> Generator[bytes | None]:
         """Yield the file, and None while a page is on its way. Raises StoreError."""
@@ -74,10 +74,10 @@ class BackupReader:
     async def _read(self) -> list[tuple[str, list[Any]]]:
         """The next page that has records, after the empty tables before it."""
         pages: list[tuple[str, list[Any]]] = []
-        while self._left and not (pages and pages[-1][1]):
-            name, page = self._left.popleft()
+        while self._unread and not (pages and pages[-1][1]):
+            name, page = self._unread.popleft()
             rows = await self._link.fetch(FETCH, name, *page)
             pages.append((name, rows))
             if following := page.following(rows):
-                self._left.appendleft((name, following))
+                self._unread.appendleft((name, following))
         return pages

@@ -48,7 +48,7 @@ _WRITE_BYTES: Final = MiB  # Per statement.
 _WRITE_ROWS: Final = 5000  # The same. Heartbeats wait while they are encoded.
 _WRITE_SILENCE_S: Final = 5.0
 _SLOWEST_BYTES_PER_S: Final = 64 * 1024
-_INHERITED: Final = 1000  # Extents per statement.
+_EXTENT_ROWS: Final = 1000  # Extents per statement.
 _GARBAGE_MAX: Final = 20_000  # Records of dropped keys deleted per checkpoint.
 # How long reads are retried. All clients wait meanwhile, and most time out after 5 s.
 _READ_S: Final = 3.0
@@ -212,12 +212,12 @@ class RecordTable(Records):
         """
         with self._writer(state.epoch, pause) as writer:
             image.write(writer, self._inherit_extents(writer, values), dropped)
-            left = writer.sweep()
+            has_garbage = writer.sweep()
             writer.put("state", STATE, records.encode_state(state))
             writer.flush()
             writer.run(_CUT, state.position.seq, self.oldest_kept, self._links.node)
         self._known_seq = state.position.seq
-        return left
+        return has_garbage
 
     def _inherit_extents(
         self, writer: _Writer, values: Iterable[ValueSnapshot]
@@ -230,7 +230,7 @@ class RecordTable(Records):
             else:
                 yield each
         rest = iter(unknown)
-        while batch := list(islice(rest, _INHERITED)):
+        while batch := list(islice(rest, _EXTENT_ROWS)):
             by_key = {records.stream_key(value.number): value for value in batch}
             for key, data, size in writer.fetch(_EXTENTS, list(by_key), end_of(b"")):
                 body = records.value_body(open_record(self.place, key, data))
@@ -324,9 +324,9 @@ class _Writer:
         if self._bytes > 2 * _WRITE_BYTES:  # A message on its way counts as idle time.
             seconds = IDLE_TRANSACTION_S + self._bytes // _SLOWEST_BYTES_PER_S
             self.run(_IDLE_TIMEOUT.format(seconds))
-        gone = [place for place, data in self._changed.items() if data is None]
-        if gone:
-            self.run(_DELETE, *map(list, zip(*gone, strict=True)))
+        deleted = [place for place, data in self._changed.items() if data is None]
+        if deleted:
+            self.run(_DELETE, *map(list, zip(*deleted, strict=True)))
         put = [(*at, data) for at, data in self._changed.items() if data is not None]
         if put:
             self.run(_PUT, *map(list, zip(*put, strict=True)))
@@ -336,7 +336,7 @@ class _Writer:
     def sweep(self) -> bool:
         """Delete a slice of the garbage; True when there is more."""
         self.flush()
-        left = _GARBAGE_MAX
+        budget = _GARBAGE_MAX
         rows = self.fetch(
             "select key from record where partition = 0 and part = 'garbage'"
         )
@@ -347,9 +347,9 @@ class _Writer:
                 for prefix in prefixes
                 for name in image.names_under(prefix)
             ]
-            done = self.run(_SWEEP, *map(list, zip(*spans, strict=True)), left)
-            left -= int(done.split()[-1])
-            if left <= 0:
+            tag = self.run(_SWEEP, *map(list, zip(*spans, strict=True)), budget)
+            budget -= int(tag.split()[-1])
+            if budget <= 0:
                 return True
             self._pause()
             for prefix in prefixes:

@@ -6,7 +6,7 @@ from typing import Final
 
 from felixresp.clock import boot_seconds
 
-_SHARE: Final = 0.2  # Of the outage so far.
+_PAUSE_FRACTION: Final = 0.2  # Of the outage so far.
 
 
 class Backoff:
@@ -26,7 +26,7 @@ class Backoff:
         now_s = boot_seconds()
         if self._error is None:
             self._since_s = now_s
-        self._pause_s = min((now_s - self._since_s) * _SHARE, pause_max_s)
+        self._pause_s = min((now_s - self._since_s) * _PAUSE_FRACTION, pause_max_s)
         self._error = error.with_traceback(None)  # asyncpg's frames refer back to it.
 
     def reset(self) -> None:

@@ -26,13 +26,13 @@ def look_up(path: Path, logins: Iterable[Sequence[str]]) -> Password:
     try:
         mode = path.stat().st_mode
         if not stat.S_ISREG(mode):
-            return _none(path, "is not a plain file")
+            return _no_password(path, "is not a plain file")
         if mode & (stat.S_IRWXG | stat.S_IRWXO):
-            return _none(path, "is ignored until its mode is 0600")
+            return _no_password(path, "is ignored until its mode is 0600")
         with path.open(encoding="utf-8-sig", errors="replace") as file:
             lines = file.readlines(MiB)
     except OSError as error:
-        return _none(path, f"cannot be read: {error.strerror}")
+        return _no_password(path, f"cannot be read: {error.strerror}")
     rows = [
         [_ESCAPE.sub(r"\1", field) for field in found.groups()]
         for line in lines
@@ -43,8 +43,8 @@ def look_up(path: Path, logins: Iterable[Sequence[str]]) -> Password:
             pairs = zip(fields, login, strict=True)
             if all(field in ("*", wanted) for field, wanted in pairs):
                 return Password(password, f"the password is from {path}")
-    return _none(path, "has no line for this host, port, database and user")
+    return _no_password(path, "has no line for this host, port, database and user")
 
 
-def _none(path: Path, why: str) -> Password:
+def _no_password(path: Path, why: str) -> Password:
     return Password("", f"no password is given, and {path} {why}")

@@ -106,16 +106,16 @@ async def check_schema(
     slots = _check_slots(where, identity, epoch, expected) if identity else None
     if expected.use is None:
         return StoredIdentity(slots, b"")
-    maps, own = expected.database.encode(), (await _database(link)).encode()
-    noted_maps, _, noted_own = (noted or b"").partition(b" ")
-    if noted_own == own and noted_maps != maps:
+    map_db, own = expected.database.encode(), (await _database(link)).encode()
+    noted_map_db, _, noted_own = (noted or b"").partition(b" ")
+    if noted_own == own and noted_map_db != map_db:
         raise _copy_refused(where, "is used with the map in another database", schema)
     is_dump = noted and noted_own != own  # Its notes are about the original.
     if not (joined or is_dump) and (
         sign := await sign_of_copy(link, schema, expected.use)
     ):
         raise _copy_refused(where, sign, schema)
-    return StoredIdentity(slots, b"" if noted_own == own else maps + b" " + own)
+    return StoredIdentity(slots, b"" if noted_own == own else map_db + b" " + own)
 
 
 def _copy_refused(where: str, sign: str, schema: str) -> Misplaced:

@@ -36,7 +36,7 @@ class Follower:
 
     def __init__(self, links: Links, io: IOThread, settings: Settings) -> None:
         self._snapshots = Snapshot(links, io), Snapshot(links, io)
-        self._settings, self._started = settings, _values(settings)
+        self._settings, self._initial_values = settings, _setting_values(settings)
         self._clock = SystemClock()  # Its wall time is what a takeover starts from.
         self._following: Following | None = None
         self._current_s = -inf  # Memory has all that was committed by then.
@@ -69,13 +69,13 @@ class Follower:
                 caught_up = any(following.catch_up() for _ in range(_LAST_ROUNDS))
                 if caught_up and following.take_over(table, last):
                     # The last primary's settings have been applied by now.
-                    if _values(self._settings) != self._started:
+                    if _setting_values(self._settings) != self._initial_values:
                         following.keyspace.follow_settings(self._clock.wall_ms())
                     return following
         except Exception as error:  # A fresh load tells whether the data is damaged.
             _log_reload(error)
         finally:
-            self._close()
+            self._close_snapshots()
         del following
         gc.unfreeze()  # A keyspace has cycles, and the load would freeze them again.
         gc.collect()
@@ -92,13 +92,13 @@ class Follower:
                 if self._following is not None or str(error) != logged:
                     logged = _log_reload(error)
                 self._following, self._current_s = None, -inf
-                self._close()
+                self._close_snapshots()
             else:
                 break
-            self._pause()
+            self._free_and_wait()
         if not self._taking_over:
             with suppress(RuntimeError):  # The I/O thread may have ended.
-                self._close()
+                self._close_snapshots()
 
     def _follow(self) -> None:
         began_s = boot_seconds()
@@ -127,7 +127,7 @@ class Follower:
             ledger.maintenance.free_part()
         ledger.cache.shrink(self._settings.cache_max_bytes)
 
-    def _pause(self) -> None:
+    def _free_and_wait(self) -> None:
         """Free the keyspace, and wait: loading may take half of the time at most."""
         gc.unfreeze()
         if not self._stopping.is_set():
@@ -137,12 +137,12 @@ class Follower:
             if self._hurry or boot_seconds() > until_s:
                 return
 
-    def _close(self) -> None:
+    def _close_snapshots(self) -> None:
         for snapshot in self._snapshots:
             snapshot.close()
 
 
-def _values(settings: Settings) -> list[str]:
+def _setting_values(settings: Settings) -> list[str]:
     return [settings.get(name) for name in SETTINGS]
 
 

@@ -79,7 +79,7 @@ class Following(Recovery):
             return False
         if (table.read_state() or NO_CHECKPOINT) != self._state:
             return False
-        self._give_back()
+        self._discard_shadow()
         self._base.end()
         self._table = table
         self.keyspace.ledger.maintenance.is_standby = False
@@ -131,13 +131,13 @@ class Following(Recovery):
         return True
 
     def _begin_shadow(self) -> Shadow:
-        self._give_back()
+        self._discard_shadow()
         shadow = self._shadow = Shadow(self.keyspace, self.dropped)
         self._shadow_seq, self._shadow_bytes = self._seq, self.replayed_bytes
         self._replay.applied, self.dropped = shadow.changes_since, ()
         return shadow
 
-    def _give_back(self) -> None:
+    def _discard_shadow(self) -> None:
         if self._shadow is not None:
             self.dropped = self._shadow.give_back()
             self._shadow = self._replay.applied = None
