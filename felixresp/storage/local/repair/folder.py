@@ -162,14 +162,14 @@ class FolderRepair:
                     replay.apply(batch)
             replay.end()
             data.save()
-            self._count(data.keyspace)
+            self._summarize(data.keyspace)
         position = Position(journal.seq, journal.last_segment + 1, BLOCK_BYTES)
         clean = state is not None and state.clean and state.position.seq == journal.seq
         self._state = State(
             position, ledger.next_number, state.epoch if state else 0, clean
         )
 
-    def _count(self, keyspace: Keyspace) -> None:
+    def _summarize(self, keyspace: Keyspace) -> None:
         databases = keyspace.databases
         entries = sum(stream.length for stream in keyspace.streams())
         self.kept = f"kept: keys: {sum(map(len, databases))}, stream entries: {entries}"

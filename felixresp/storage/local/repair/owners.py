@@ -218,13 +218,13 @@ class Owners:
         if not any(tables.under("deltas", key)):
             return Stream
         has_scores = True
-        for words in self._puts(key):
+        for words in self._words_of_puts(key):
             if len(words) % 2:
                 return SetValue
             has_scores &= all(len(word) == _SCORE_BYTES for word in words[1::2])
         return SortedSet if has_scores else Hash
 
-    def _puts(self, key: bytes) -> Iterable[list[bytes]]:
+    def _words_of_puts(self, key: bytes) -> Iterable[list[bytes]]:
         for own in self._tables.under("deltas", key):
             data, at = self._tables.get("deltas", own), 1
             while at < len(data):

@@ -79,7 +79,9 @@ class Parts:
         # By stream: entries that may have been scheduled, and so never delivered.
         self.undelivered: dict[int, list[tuple[EntryID, EntryID]]] = {}
         self._rebuilt = rebuilt
-        self._homes: dict[bytes, str] = {}  # The tables of outdated payloads' records.
+        self._former_tables: dict[
+            bytes, str
+        ] = {}  # The tables of outdated payloads' records.
         self._salvage = salvage
         self._tables = salvage.tables
         self._report = report
@@ -163,7 +165,7 @@ class Parts:
             if self._report.is_empty:
                 self._report.add(DAMAGED, "data.mdb: a node lacks its payload")
             if other := _node_of(key, payload):  # Another version, which is adopted.
-                self._homes[key] = name
+                self._former_tables[key] = name
                 node.first, node.live = other.last + 1, node.count - other.count
             if node.live > 0:
                 yield node
@@ -171,20 +173,20 @@ class Parts:
     def _find_gaps(self, name: str, prefix: bytes, lost: list[Node]) -> Iterator[Gap]:
         """Look between the nodes that are left. Either of a lost node's two records
         tells of it, so only a hole in both tables hides one."""
-        salvage, left = self._salvage, deque(lost)
+        salvage, remaining = self._salvage, deque(lost)
         is_current = prefix not in salvage.outdated and prefix not in self._rebuilt
         last_id = self._stream(prefix).last_id if is_current else MAX_ID
-        is_plain = not self._may_schedule(prefix)
+        never_schedules = not self._may_schedule(prefix)
         low, after = prefix, 0
         end = prefix + pack_id(MAX_ID), Node(MAX_ID)
         for key, node in chain(self._nodes(name, prefix), [end]):
             gap, span, known = Gap.between(after, node.first), Span(low, key), []
-            while left and left[0].first < node.first:
-                known.append(left.popleft())
+            while remaining and remaining[0].first < node.first:
+                known.append(remaining.popleft())
             may_hide = (
                 after < last_id
                 and salvage.may_lack_between(name, span, by_orphans=True)
-                and salvage.may_lack_between(PAYLOADS, span, by_orphans=is_plain)
+                and salvage.may_lack_between(PAYLOADS, span, by_orphans=never_schedules)
             )
             if known and is_current and not may_hide:
                 gap.first, gap.last = known[0].first, known[-1].last
@@ -202,18 +204,22 @@ class Parts:
             tables.delete(PAYLOADS, key)
             return None
         due_times = self._due_times(key[:8], node)
-        if home := self._homes.pop(key, ""):
-            may_wait = is_future = home == "schedule"
+        if former_table := self._former_tables.pop(key, ""):
+            may_be_scheduled = is_future = former_table == "schedule"
         else:
-            may_wait = salvage.may_lack("schedule", key)
+            may_be_scheduled = salvage.may_lack("schedule", key)
             is_future = all(due_times) or not salvage.may_lack("nodes", key)
-        if (may_wait and is_future) or NEVER in due_times or self._overlaps(key, node):
+        if (
+            (may_be_scheduled and is_future)
+            or NEVER in due_times
+            or self._overlaps(key, node)
+        ):
             packed = pack_due_times(due or 1 for due in due_times)
             page = schedule_codec.encode_page(node.last, node.listpack_bytes, packed)
             tables.put("schedule", key, page)
             return node
         tables.put("nodes", key, records.encode_node(NodeSnapshot.of(node)))
-        if may_wait and key[:8] in self._rebuilt:  # Its due field may be lost.
+        if may_be_scheduled and key[:8] in self._rebuilt:  # Its due field may be lost.
             number = int.from_bytes(key[:8], "big")
             self.undelivered.setdefault(number, []).append((node.first, node.last))
         return node
@@ -311,10 +317,10 @@ class Parts:
         takes_all = not following or prefix in self._salvage.outdated
         number = first
         for key in tables.under("deltas", prefix):
-            own = int.from_bytes(key[8:], "big")
-            if own < first or (own >= following and not takes_all):
+            old_number = int.from_bytes(key[8:], "big")
+            if old_number < first or (old_number >= following and not takes_all):
                 continue
-            if own != number:
+            if old_number != number:
                 tables.put(
                     "deltas",
                     prefix + records.stream_key(number),

@@ -61,12 +61,12 @@ def overflow_of(pages: Pages, page: bytes, node: Node) -> range:
     """Return a node's overflow pages, maybe more than it needs. Raises BadPage."""
     if not (needed := pages.overflow(page, node)):
         return needed
-    own, flags, count = OVERFLOW_HEAD.unpack_from(pages.page(needed.start))
-    if (own, flags) != (needed.start, OVERFLOW) or not len(
+    first, flags, count = OVERFLOW_HEAD.unpack_from(pages.page(needed.start))
+    if (first, flags) != (needed.start, OVERFLOW) or not len(
         needed
-    ) <= count <= pages.count - own:
+    ) <= count <= pages.count - first:
         raise BadPage(needed.start)
-    return range(own, own + count)
+    return range(first, first + count)
 
 
 class Commit:
@@ -171,7 +171,7 @@ def last_commits(pages: Pages, report: Report) -> tuple[Commit, Commit]:
         # An interrupted rollback has written one of the two.
         if not (before.meta.is_valid and is_save_point(STATE, last.state())):
             report.add(DAMAGED, "data.mdb: a meta page")
-        last = _search(pages, last) or last
+        last = _search_commit(pages, last) or last
     if is_save_point(STATE, state := last.state()):
         if not last.is_whole() or state not in _stored_states(last):
             report.add(DAMAGED, "data.mdb: an incomplete checkpoint")
@@ -206,7 +206,7 @@ def _are_consecutive(last: Commit, before: Commit) -> bool:
     )
 
 
-def _search(pages: Pages, known: Commit) -> Commit | None:
+def _search_commit(pages: Pages, known: Commit) -> Commit | None:
     """Find the newest whole commit that is not older than the ``known`` one.
 
     A free list's last key is its commit, and it lists every earlier main table.

@@ -62,7 +62,7 @@ class Salvage:
         self.remains: dict[bytes, bytes] = {}  # Damaged records of values, unverified.
         self.outdated: set[bytes] = set()  # Values with records that may be.
         # Those with records in this table's pages that have lost their header.
-        self._unlisted: set[bytes] = set()
+        self._headerless: set[bytes] = set()
         # By table and key: the record before it in an orphan. None is lost in between.
         self._previous: dict[tuple[str, bytes], bytes] = {}
         self._commit = commit
@@ -135,7 +135,7 @@ class Salvage:
                 self._copy_tree(name, orphans.setdefault(name, []))
             elif not is_whole and (name in orphans or not self._trees):
                 self.holes[name].append(Span())
-            self._adopt(name, orphans.get(name, []))
+            self._adopt_orphans(name, orphans.get(name, []))
         if not is_whole and self._is_all_read():
             for name in set(NAMES).difference(self._trees):
                 self.holes[name] = [hole for hole in self.holes[name] if hole != Span()]
@@ -226,16 +226,16 @@ class Salvage:
 
     def _search_leaf(self, name: str, number: int, span: Span) -> None:
         page = self._pages.page(number)
-        (own,) = NUMBER.unpack_from(page)
-        if own and (own ^ number).bit_count() > 1 and own < self._pages.count:
+        (stated,) = NUMBER.unpack_from(page)
+        if stated and (stated ^ number).bit_count() > 1 and stated < self._pages.count:
             return  # Another page was written in its place.
         rows = LeafReader(self._pages, name, self.tables.joined).search(page)
         for key, data in rows:
             # The unused middle of a page may have old records, also of other tables.
             if span.has(key) and table_of([(key, data)]) == name:
                 self._add(name, key, data)
-                if own != number and name != SLICES:
-                    self._unlisted.add(key[:8])
+                if stated != number and name != SLICES:
+                    self._headerless.add(key[:8])
 
     def _copy_leaf(self, name: str, number: int, span: Span, nodes: list[Node]) -> None:
         reader = LeafReader(self._pages, name, self.tables.joined)
@@ -272,7 +272,7 @@ class Salvage:
             records.require_known(record[0], "data.mdb")
         return self.tables.add(name, key, data)
 
-    def _adopt(self, name: str, orphans: list[int]) -> None:
+    def _adopt_orphans(self, name: str, orphans: list[int]) -> None:
         """Fill the table's holes from orphans, and close them if nothing is missing."""
         tree, holes = self._trees.get(name), self.holes[name]
         wrong_bits = (tree.entries ^ self.tables.count(name)).bit_count() if tree else 0
@@ -293,8 +293,8 @@ class Salvage:
         if is_current and tree and tree.entries == self.tables.count(name):
             holes.clear()
         else:
-            self.outdated |= self._unlisted
-        self._unlisted.clear()
+            self.outdated |= self._headerless
+        self._headerless.clear()
 
     def _note_neighbours(self, name: str, number: int, nodes: list[Node]) -> None:
         page = self._pages.page(number)

@@ -76,7 +76,7 @@ class DoubtfulGroups:
         self._make_pending(group, [id_ for id_ in waiting if id_ <= group.head])
         for first, last in list(lost):
             self.repeat(group, first, min(last, group.head))
-        self._move(group, group.head)
+        self._move_head(group, group.head)
 
     def apply(self, group: Group, change: c.Change) -> None:  # noqa: PLR0912 - by kind
         """Apply what a change says for sure."""
@@ -104,7 +104,7 @@ class DoubtfulGroups:
                 apply(change)
             case c.GroupMoved():
                 self.repeat(group, group.head + 1, change.head)
-                self._move(group, change.head)
+                self._move_head(group, change.head)
             case c.Sought() | c.GroupCreated():
                 apply(
                     replace(
@@ -140,7 +140,7 @@ class DoubtfulGroups:
         """Move the head over the finished entries, and report what is redelivered."""
         head = max([group.head, *group.finished_above_head])
         self.repeat(group, group.head + 1, head)
-        self._move(group, head)
+        self._move_head(group, head)
         if ids := group.owed.intersection(self._repeated.pop(group, ())):
             how = "" if group.mode.redelivers else "; they wait for XAUTOCLAIM"
             text = f"entries {name_range(min(ids), max(ids))} ({len(ids)}){how}"
@@ -181,7 +181,7 @@ class DoubtfulGroups:
         pending = tuple(id_ for id_ in ids if id_ in group.pending)
         self._data.apply(c.Lapsed(group, pending, 0, b""))
 
-    def _move(self, group: Group, head: EntryID) -> None:
+    def _move_head(self, group: Group, head: EntryID) -> None:
         read = group.entries_read if head == group.head else None
-        passed = self._data.count_until(group.stream, head)
-        self._data.apply(c.GroupMoved(group, head, read, passed))
+        entries_up_to_head = self._data.count_until(group.stream, head)
+        self._data.apply(c.GroupMoved(group, head, read, entries_up_to_head))

@@ -78,12 +78,12 @@ class LenientReplay:
         self._gaps = Gaps(StreamGaps)
         self._cursors: dict[Group, EntryID] = {}  # As of the checkpoint.
         self._doubtful: set[int] = set()
-        self._before_gap = 0  # The values with lower numbers are in doubt too.
+        self._first_after_gap = 0  # The values with lower numbers are in doubt too.
         self._streams: dict[Stream, DoubtfulStream] = {}
         self._altered: dict[Value, None] = {}  # Those in doubt that were changed.
         self._substitutes: dict[Value, str] = {}  # With what the report says of each.
         self._lost_chunks: dict[int, set[int]] = {}
-        self._lack_groups: set[Stream] = set()
+        self._may_lack_groups: set[Stream] = set()
         self._lost_groups: set[int] = set()
 
     def begin(self, salvage: Salvage, parts: Parts, rebuilt: set[bytes]) -> None:
@@ -92,7 +92,7 @@ class LenientReplay:
         self._gaps = parts.gaps
         self._doubtful = {int.from_bytes(key, "big") for key in parts.changed | rebuilt}
         if self._overlaps:
-            self._before_gap = self._keyspace.ledger.next_number
+            self._first_after_gap = self._keyspace.ledger.next_number
         for stream in self._keyspace.streams():
             ranges = {
                 group: [*lost_ranges(group, salvage)]
@@ -112,10 +112,10 @@ class LenientReplay:
             if any(ranges.values()) or stream.number in self._doubtful:
                 self._doubt_stream(stream, ranges)
             if any(salvage.holes_under("groups", records.stream_key(stream.number))):
-                self._lack_groups.add(stream)
+                self._may_lack_groups.add(stream)
 
     def note_gap(self) -> None:
-        self._before_gap = self._keyspace.ledger.next_number
+        self._first_after_gap = self._keyspace.ledger.next_number
         self._streams.clear()
         for stream in self._keyspace.streams():
             top = stream.nodes[-1].last if stream.nodes else 0
@@ -135,20 +135,20 @@ class LenientReplay:
             elif (
                 isinstance(change, c.Dropped)
                 and value is edited
-                and self._has_more(value)
+                and self._still_has_elements(value)
             ):
                 self._report.add(
                     REPEATED, f"{name_value(value)} stays, though it was emptied"
                 )
-            elif self._holds(value) or self._adopt(value, change):
-                self._change(value, change)
+            elif self._holds(value) or self._recreate(value, change):
+                self._change_value(value, change)
             edited = value if isinstance(change, c.Edited) else None
         self._data.tidy()
 
     def _is_doubtful(self, value: Value) -> bool:
-        return value.number < self._before_gap or value.number in self._doubtful
+        return value.number < self._first_after_gap or value.number in self._doubtful
 
-    def _has_more(self, value: Value) -> bool:
+    def _still_has_elements(self, value: Value) -> bool:
         """Whether an emptied collection has elements here; a move may be lost."""
         is_kept = (
             self._holds(value)
@@ -163,14 +163,14 @@ class LenientReplay:
         if stream not in self._streams:
             self._doubtful.add(stream.number)
             self._altered[stream] = None
-            own = DoubtfulStream(
+            doubtful = DoubtfulStream(
                 stream,
                 self._data,
                 self._report,
                 self._gaps[stream.number],
                 overlaps=self._overlaps,
             )
-            self._streams[stream] = own
+            self._streams[stream] = doubtful
             for group in stream.groups.values():
                 self._groups.begin(group, ranges[group] if ranges else ())
         return self._streams[stream]
@@ -200,7 +200,7 @@ class LenientReplay:
         value.db, value.key = self._free_name(value, value.db, value.key)
         self._data.apply(change)
 
-    def _adopt(self, value: Value, change: c.Change) -> bool:
+    def _recreate(self, value: Value, change: c.Change) -> bool:
         """Create a lost value under a substitute key, if the change has data for it."""
         if self._report.is_empty:
             self._report.add(DAMAGED, "the journal does not fit data.mdb")
@@ -226,12 +226,12 @@ class LenientReplay:
             self._lost_groups.add(number)
             for stream in self._keyspace.streams():
                 if stream.number < number and self._data.contains(stream, delivered):
-                    self._lack_groups.add(stream)
+                    self._may_lack_groups.add(stream)
                     self._report.add(DROPPED, f"{name_value(stream)}: perhaps a group")
 
     # --- changes of a value
 
-    def _change(self, value: Value, change: c.Change) -> None:
+    def _change_value(self, value: Value, change: c.Change) -> None:
         if isinstance(change, c.Renamed):
             self._substitutes.pop(value, None)
             change.db, change.key = self._free_name(value, change.db, change.key)
@@ -254,12 +254,12 @@ class LenientReplay:
 
     def _change_doubtful(self, value: Value, change: c.Change) -> None:
         if isinstance(value, Stream):
-            own, group = self._doubt_stream(value), change.target
+            doubtful, group = self._doubt_stream(value), change.target
             if not isinstance(group, Group):
                 length = value.length
-                own.apply(change)
+                doubtful.apply(change)
                 if isinstance(change, c.Appended) and value.length > length:
-                    self._repeat_if_passed(value, change.id)
+                    self._repeat_if_below_head(value, change.id)
             elif isinstance(change, c.GroupCreated):
                 self._create_group(change)
             elif group.exists:
@@ -274,7 +274,7 @@ class LenientReplay:
                 )
             self._data.apply(change)
 
-    def _repeat_if_passed(self, stream: Stream, id_: EntryID) -> None:
+    def _repeat_if_below_head(self, stream: Stream, id_: EntryID) -> None:
         """The journal may bring back a lost entry, which must not look finished."""
         for group in stream.groups.values() if self._overlaps else ():
             if self._cursors.get(group, MAX_ID) < id_ <= group.head:
@@ -327,7 +327,7 @@ class LenientReplay:
         for stream in self._keyspace.streams() if not self._report.is_lossless else ():
             for group in stream.groups.values():
                 self._groups.wake(group)
-            if stream in self._lack_groups:
+            if stream in self._may_lack_groups:
                 self._groups.hold(stream)
 
     def _report_gaps(self, stream: Stream, gaps: StreamGaps) -> None:
@@ -335,7 +335,7 @@ class LenientReplay:
             self._report.add(DROPPED, f"{name_value(stream)}: {text}")
         until = min(map(self._finished_until, stream.groups.values()), default=0)
         is_finished = any(gap.first <= until for gap in gaps.remaining_entries())
-        if is_finished and stream not in self._lack_groups:
+        if is_finished and stream not in self._may_lack_groups:
             text = (
                 f"the dropped entries before {name_id(until + 1)} were finished or dead"
             )
@@ -351,7 +351,7 @@ class LenientReplay:
 
     def _end_value(self, value: Value) -> None:
         if isinstance(value, Stream):
-            own = self._doubt_stream(value)
+            doubtful = self._doubt_stream(value)
             for group in value.groups.values():
                 # A new entry must not get the ID of a lost one that was delivered.
                 known = (
@@ -359,7 +359,7 @@ class LenientReplay:
                     *group.pending,
                     *group.dead_letters.listed,
                 )
-                own.raise_last_id(max(known, default=0))
+                doubtful.raise_last_id(max(known, default=0))
                 self._groups.end(group)
         elif isinstance(value, Collection) and not value.length():
             self._keyspace.drop(value)

@@ -46,9 +46,9 @@ class LostLetters:
     def end(self) -> None:
         """After the groups have their final state."""
         groups = [group for group in self._ranges if group.exists]
-        unneeded = {group: self._unneeded(group) for group in groups}
+        deletable = {group: self._deletable(group) for group in groups}
         for group in groups:
-            self._list_again(group, unneeded[group])
+            self._list_again(group, deletable[group])
             for first, last in self._ranges[group]:
                 ids = self._candidates(group, [(first, last)])
                 if lowest := next(ids, 0):
@@ -65,7 +65,7 @@ class LostLetters:
                 if _looks_finished(group, id_) and id_ not in self._settled[group]:
                     yield id_
 
-    def _unneeded(self, group: Group) -> tuple[EntryID, ...]:
+    def _deletable(self, group: Group) -> tuple[EntryID, ...]:
         """The candidates that a server would delete at once. Such a stream keeps no
         history, so they were dead letters, or finished in its last second."""
         if not group.stream.is_queue:
