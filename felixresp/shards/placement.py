@@ -25,7 +25,7 @@ def homes_for(survey: Survey) -> Homes:
         return {}
     running = {}
     for shard in (*survey.shards, *survey.clones):
-        alive = _alive(survey, shard.id)
+        alive = _loaded_on(survey, shard.id)
         nodes = sorted(alive, key=lambda node: (not alive[node], node))
         running[shard.id] = [names[node] for node in nodes if node in names]
     is_alive = {name: node is not None for name, node in survey.names.items()}
@@ -43,19 +43,19 @@ def _candidates(survey: Survey, shard: int) -> list[Machine]:
     shards move, and they spread over the others."""
     if shard in survey.homes:
         home = survey.homes[shard]
-        names = *home, *_turned(sorted(survey.names.keys() - set(home)), shard)
+        names = *home, *_rotated(sorted(survey.names.keys() - set(home)), shard)
         return [node for name in names if (node := survey.names.get(name))]
-    seats = sorted(survey.machines)
-    if not seats:
+    nodes = sorted(survey.machines)
+    if not nodes:
         return []
-    round_, first = divmod(shard, len(seats))
-    order = seats[first], *_turned(seats[first + 1 :] + seats[:first], round_)
+    round_, first = divmod(shard, len(nodes))
+    order = nodes[first], *_rotated(nodes[first + 1 :] + nodes[:first], round_)
     return [node for node in order if survey.machines[node]]
 
 
-def _turned(seats: list[_T], steps: int) -> list[_T]:
-    turn = steps % max(len(seats), 1)
-    return seats[turn:] + seats[:turn]
+def _rotated(items: list[_T], steps: int) -> list[_T]:
+    turn = steps % max(len(items), 1)
+    return items[turn:] + items[:turn]
 
 
 def wanted_here(survey: Survey, here: Machine) -> set[int]:
@@ -76,7 +76,7 @@ def is_spare(survey: Survey, shard: int, here: Machine) -> bool:
         return shard not in wanted_here(survey, here)
     if _runs_on(survey, shard, here):
         return False
-    nodes, alive = nodes_for(survey, shard), _alive(survey, shard)
+    nodes, alive = nodes_for(survey, shard), _loaded_on(survey, shard)
     has_other_primary = any(owns for node, owns in alive.items() if node != here)
     return set(nodes) <= set(alive) and has_other_primary
 
@@ -96,16 +96,16 @@ def next_handover(
     if here in isolated:  # Clients wait, so the other shards need not be loaded.
         for shard in sorted(owned):
             nodes = nodes_for(survey, shard)
-            is_loaded = not _alive(survey, shard).keys().isdisjoint(nodes)
+            is_loaded = not _loaded_on(survey, shard).keys().isdisjoint(nodes)
             # Two nodes that are not isolated have answered each other.
             if is_loaded and (len(nodes) > 1 or has_answered(shard, nodes[0])):
                 return shard
         return None
     for each in survey.shards:
-        if not _alive(survey, each.id).keys() >= set(nodes_for(survey, each.id)):
+        if not _loaded_on(survey, each.id).keys() >= set(nodes_for(survey, each.id)):
             return None
     for shard in sorted(owned):
-        nodes, alive = nodes_for(survey, shard), _alive(survey, shard)
+        nodes, alive = nodes_for(survey, shard), _loaded_on(survey, shard)
         # A spare standby of an earlier release would not give way to the right one.
         is_due = alive.keys() - isolated == {here, *nodes}
         if nodes and nodes[0] != here and is_due and has_answered(shard, nodes[0]):
@@ -125,12 +125,12 @@ def has_successor(survey: Survey, shard: int, here: Machine) -> bool:
 def gives_way(survey: Survey, shard: int, here: Machine) -> bool:
     """Whether another node's standby is to take over, so that the shard moves once.
     A spare one always gives way: the survey may not show yet that another is ready."""
-    nodes, alive = nodes_for(survey, shard), _alive(survey, shard)
+    nodes, alive = nodes_for(survey, shard), _loaded_on(survey, shard)
     ready = [node for node in nodes if alive.get(node) is False]
     return here not in nodes or (bool(ready) and ready[0] != here)
 
 
-def _alive(survey: Survey, shard: int) -> dict[Machine, bool]:
+def _loaded_on(survey: Survey, shard: int) -> dict[Machine, bool]:
     """The nodes on which the shard has a live process with its data loaded, and
     whether that owns it."""
     return {
@@ -143,13 +143,14 @@ def _alive(survey: Survey, shard: int) -> dict[Machine, bool]:
 def map_of(survey: Survey, here: Machine) -> ShardMap:
     """The map as clients and routers are to see it."""
     shards = [
-        shard._replace(processes=_listed(survey, shard)) for shard in survey.shards
+        shard._replace(processes=_processes_of(survey, shard))
+        for shard in survey.shards
     ]
     second = [shard.id for shard in shards if gives_way(survey, shard.id, here)]
     return ShardMap(shards, *here, survey.clones, second)
 
 
-def _listed(survey: Survey, shard: Shard) -> tuple[Process, ...]:
+def _processes_of(survey: Survey, shard: Shard) -> tuple[Process, ...]:
     """A silent primary gives way to a standby, which holds requests until it serves:
     clients would use up their retries on the primary before the takeover."""
     running: Sequence[Running] = survey.running.get(shard.id, ())

@@ -109,7 +109,7 @@ class Reachability:
         await asyncio.gather(
             self._keep_asking_peers(),
             self._keep_asking_successors(),
-            self._keep_judging(),
+            self._keep_checking_this_node(),
         )
 
     # --- other nodes
@@ -188,7 +188,7 @@ class Reachability:
 
     # --- this node
 
-    async def _keep_judging(self) -> None:
+    async def _keep_checking_this_node(self) -> None:
         while True:
             await asyncio.sleep(_CHECK_S / 2)
             cut_off, isolated = await self._why_cut_off(), self._why_isolated()

@@ -64,12 +64,12 @@ class Readiness:
     async def _answer(self, reply: Reply, wait: Reply, unready: str) -> None:
         silent: Collection[Supervised] = list(self._children.values())
         answers = {child: child.answers for child in silent}
-        said = ""
+        reported = ""
         for child in silent:
             child.ask()
         while silent := [c for c in silent if c.can_answer and c.answers == answers[c]]:
-            if said != (names := ", ".join(child.name for child in silent)):
-                wait(said := names)
+            if reported != (names := ", ".join(child.name for child in silent)):
+                wait(reported := names)
             await asyncio.sleep(_POLL_S)
         reply(unready or "; ".join(self._reasons()))
 

@@ -161,9 +161,9 @@ class Supervised:
             if not message.startswith(ALIVE.encode()):  # Its thread may send that.
                 self._alive_s, self._has_reported = seconds(), True
             for line in message.decode().split("\n"):
-                self._note(line)
+                self._handle_line(line)
 
-    def _note(self, line: str) -> None:
+    def _handle_line(self, line: str) -> None:
         name, _, value = line.partition("=")
         if line == ASK_FOR_MAP:  # Also after a restart in place.
             self._sent, self.owns, self._watchdog_s = b"", False, inf

@@ -188,7 +188,7 @@ class Supervisor:
         self._is_settled = True
         self._ready = self._stopping = False
         self._stopped_s = 0.0
-        self._expected: set[int] = set()  # At the stop: shards on their way here.
+        self._incoming: set[int] = set()  # At the stop: shards on their way here.
         self._failure = ""
 
     async def run(self, announce: Callable[[str], object]) -> None:
@@ -223,7 +223,7 @@ class Supervisor:
     def _stop(self, reason: str) -> None:
         if not self._stopping:
             self._stopping, self._stopped_s = True, seconds()
-            self._expected = {
+            self._incoming = {
                 id_
                 for id_ in self._wanted
                 if placement.nodes_for(self._survey, id_)[:1] == [self._here]
@@ -291,7 +291,7 @@ class Supervisor:
         for role, child in list(self._children.items()):
             if (status := child.status()) is not None:
                 del self._children[role]
-                self._note_end(role, child, status)
+                self._handle_exit(role, child, status)
             else:
                 child.kill_if_hung(_HUNG_STOP * self._settings.hung_primary_ms / 1000)
                 if role[0] == "shard" and child.ready:
@@ -303,7 +303,7 @@ class Supervisor:
             self._stop_children()
         else:
             if self._is_settled and seconds() <= self._surveyed_s + _GAP_S:
-                self._place()
+                self._stop_misplaced()
             self._start_missing()
             self.readiness.update()
         message = encode_map(placement.map_of(self._survey, self._here))
@@ -335,7 +335,7 @@ class Supervisor:
         if not self._can_hand_over():
             return False
         if not child.owns:
-            return id_ in self._expected and now_s < self._stopped_s + _HANDOVER_S
+            return id_ in self._incoming and now_s < self._stopped_s + _HANDOVER_S
         is_alone = not placement.has_successor(survey, id_, here)
         return is_alone and now_s < self._stopped_s + _SUCCESSOR_S
 
@@ -364,7 +364,7 @@ class Supervisor:
         self._unusable.add(role[1])
         return is_starting and len(self._unusable) >= len(self._survey.shards)
 
-    def _note_end(self, role: Role, child: Supervised, status: int) -> None:
+    def _handle_exit(self, role: Role, child: Supervised, status: int) -> None:
         if child.asks_for_shutdown:
             self._stop(f"{child.name} got SHUTDOWN")
         elif self._ends_the_node(role, child, status):
@@ -381,7 +381,7 @@ class Supervisor:
             how = f"status {status}" if status >= 0 else f"signal {-status}"
             log_line(f"{child.name} ended with {how}, and is started again", "error")
 
-    def _place(self) -> None:
+    def _stop_misplaced(self) -> None:
         """Stop the shards' processes that belong elsewhere, or must end a split."""
         survey, here, shards = self._survey, self._here, self._shards()
         self._wanted = placement.wanted_here(survey, here)

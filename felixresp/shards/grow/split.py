@@ -47,11 +47,11 @@ _IMPATIENT: Final = "set idle_session_timeout = '20s'"
 _BEGIN: Final = "begin; set local idle_in_transaction_session_timeout = '5s'"
 
 _SLOTS: Final = "select first_slot, last_slot from shard where id = $1"
-_FORGET: Final = "update shard set split_to = null, split_place = null, cloned = null"
+_CLEAR: Final = "update shard set split_to = null, split_place = null, cloned = null"
 _ANNOUNCE: Final = """
 update shard set split_to = $2, split_place = nullif($3, '') where id = $1
 """
-_ASK: Final = "update shard set cloned = $2 where id = $1"
+_SET_CLONED: Final = "update shard set cloned = $2 where id = $1"
 _MACHINES: Final = "select count(*) from machine where seen > now() - interval '3 s'"
 _PROCESSES: Final = """
 select id, ready and not leaving from node where seen > now() - interval '1.5 s'
@@ -99,7 +99,7 @@ class Split:
         self._source = connect(address.of_shard(parent.id, parent.place))
         self._target = connect(address.of_shard(new.id, new.place))
         self.clone = Clone(self._source, self._target)
-        self._patience_s = _READY_S
+        self._timeout_s = _READY_S
 
     async def run(self) -> None:
         await self.prepare()
@@ -123,7 +123,7 @@ class Split:
         expected = await read_expected(self._map, self._parent.id)
         await check_schema(self._source, expected)
         await allow_format_update(self._map)
-        await self._map.execute(_FORGET)
+        await self._map.execute(_CLEAR)
         await self._target.address.check(self._target)
         await _lock(self._target, split_locks.cloning(self._new.id))
         await self.clone.make_tables(self._new, await read_secret(self._map))
@@ -136,10 +136,10 @@ class Split:
         await _lock(self._source, split_locks.KEEP_FRAMES)
         await self.clone.begin_snapshot()
         while await self.clone.copy_records():
-            await self._wanted()  # Keeps that session alive.
+            await self._wanted_processes()  # Keeps that session alive.
         while await self.clone.copy_frames():
-            await self._wanted()
-        self._patience_s = _READY_S + 10 * (seconds() - began_s)
+            await self._wanted_processes()
+        self._timeout_s = _READY_S + 10 * (seconds() - began_s)
 
     async def announce(self) -> None:
         """Have the supervisors start the new shard's processes."""
@@ -153,23 +153,25 @@ class Split:
     async def take_over(self) -> int:
         """Have the primary stopped, and complete the clone. Returns its epoch.
         Nobody takes the shard over until ``release``."""
-        deadline_s, asked = seconds() + self._patience_s, None
+        deadline_s, stopping = seconds() + self._timeout_s, None
         while True:
             behind = await self.clone.copy_frames()
             owner, _, _ = await read_primary(self._source)
-            wanted = await self._wanted()
+            wanted = await self._wanted_processes()
             if owner == SPLITTER or (owner is None and not wanted):
                 if (epoch := await self._finish_clone()) is not None:
                     return epoch
-            elif asked is not None and owner != asked:  # Now it may lack a standby.
-                asked = None
-                await self._map.execute(_ASK, self._parent.id, False)
-            elif not (asked or behind) and owner and not await self._lagging(wanted):
-                asked = owner
+            elif (
+                stopping is not None and owner != stopping
+            ):  # Now it may lack a standby.
+                stopping = None
+                await self._map.execute(_SET_CLONED, self._parent.id, False)
+            elif not (stopping or behind) and owner and not await self._lagging(wanted):
+                stopping = owner
                 await _lock(self._source, split_locks.HAND_OVER)
-                await self._map.execute(_ASK, self._parent.id, True)
+                await self._map.execute(_SET_CLONED, self._parent.id, True)
             if seconds() > deadline_s:
-                raise await self._not_ready(wanted)
+                raise await self._timeout_error(wanted)
             if not behind:
                 await asyncio.sleep(_POLL_S)
 
@@ -194,16 +196,16 @@ class Split:
 
     async def settle(self) -> None:
         """Wait until both halves have their primary and their standby."""
-        deadline_s = seconds() + self._patience_s
-        while wanted := await self._wanted():
+        deadline_s = seconds() + self._timeout_s
+        while wanted := await self._wanted_processes():
             owners = [await read_primary(link) for link in (self._source, self._target)]
             if all(owner for owner, _, _ in owners) and not await self._lagging(wanted):
                 return
             if seconds() > deadline_s:
-                raise await self._not_ready(wanted)
+                raise await self._timeout_error(wanted)
             await asyncio.sleep(_POLL_S)
 
-    async def _wanted(self) -> int:
+    async def _wanted_processes(self) -> int:
         """How many processes a shard should have."""
         ((machines,),) = await self._map.fetch(_MACHINES)
         return min(int(machines), 2)
@@ -221,11 +223,11 @@ class Split:
                 found.append(id_)
         return found
 
-    async def _not_ready(self, wanted: int) -> StoreError:
+    async def _timeout_error(self, wanted: int) -> StoreError:
         id_ = (await self._lagging(wanted) or [self._parent.id])[0]
         return StoreError(
             f"the processes of shard {id_} were not ready within"
-            f" {self._patience_s:.0f} s; see the nodes' logs, and run this again"
+            f" {self._timeout_s:.0f} s; see the nodes' logs, and run this again"
         )
 
 
