@@ -81,7 +81,7 @@ class Url:
     def ignored(self) -> Iterator[tuple[str, str]]:
         """What may lead psql to another database, and how to end the warning. It stays
         ignored, or the stores of earlier releases would not be found."""
-        parts, query, service = self._parts, self._query, self._service or {}
+        query, service = self._query, self._service or {}
         if self._service is None:
             yield f"its service, which is not in {_service_file()}", _REMOVE
         if "service" not in query and os.environ.get("PGSERVICE"):
@@ -90,6 +90,11 @@ class Url:
             yield "hostaddr in the service file", _REMOVE
         elif os.environ.get("PGHOSTADDR"):
             yield "PGHOSTADDR", "unset it"
+        yield from self._overridden()
+
+    def _overridden(self) -> Iterator[tuple[str, str]]:
+        """Yield each option that differs from the value in use, with its remedy."""
+        parts, query, service = self._parts, self._query, self._service or {}
         used = dict.fromkeys(_DATABASE, self.database)
         if parts.username:
             used["user"] = self._user
@@ -123,11 +128,8 @@ class Url:
     def system_tls(self) -> ssl.SSLContext | None:
         """The context for sslrootcert=system, which asyncpg takes for a file."""
         mode = self._get("sslmode") or "verify-full"
-        if self._get("sslrootcert") != "system" or mode in (
-            "disable",
-            "allow",
-            "prefer",
-        ):
+        is_system = self._get("sslrootcert") == "system"
+        if not is_system or mode in ("disable", "allow", "prefer"):
             return None
         if mode != "verify-full":  # Anybody can get a certificate for some other name.
             msg = "sslrootcert=system needs sslmode=verify-full"

@@ -71,9 +71,8 @@ class StoredIdentity(NamedTuple):
 
 async def read_expected(map_link: Link, shard: int) -> ExpectedShard:
     """Raises one of PG_ERRORS."""
-    for secret, first, last, epoch, is_away, pruned in await map_link.fetch(
-        _EXPECTED, shard
-    ):
+    rows = await map_link.fetch(_EXPECTED, shard)
+    for secret, first, last, epoch, is_away, pruned in rows:
         slots = None if first is None else range(first, last + 1)
         database = await _database(map_link) if is_away else ""
         use = await read_use(map_link, shard) if is_away else None
