@@ -126,15 +126,10 @@ class FolderRepair:
         self.discard()
         gc.collect()  # The last keyspace has cycles, and two may not fit in memory.
         self._scratch.mkdir(0o700)
-        pages, state = commit.pages, _state_of(commit)
-        used_bytes = commit.free_map().count(0) * pages.page_bytes
-        journal_bytes = sum(
-            len(each or b"") for each in Journal(self.folder, state, Report()).batches()
-        )
-        files.require_space(self._scratch, used_bytes + 2 * journal_bytes)
-        with Tables(self._copy, pages.size_bytes) as tables:
+        self._require_space(commit)
+        with Tables(self._copy, commit.pages.size_bytes) as tables:
             salvage = Salvage(commit, tables, report, self._progress)
-            if pages.count:
+            if commit.pages.count:
                 salvage.copy(before)
             owners = Owners(salvage, self._shard, report)
             owners.repair()
@@ -154,20 +149,28 @@ class FolderRepair:
                 data, self._shard, report, overlaps=not state and highest > 0
             )
             replay.begin(salvage, parts, owners.rebuilt)
-            for batch in journal.batches():
-                self._progress("commits replayed")
-                if batch is None:
-                    replay.note_gap()
-                else:
-                    replay.apply(batch)
+            self._replay_journal(journal, replay)
             replay.end()
             data.save()
             self._summarize(data.keyspace)
-        position = Position(journal.seq, journal.last_segment + 1, BLOCK_BYTES)
-        clean = state is not None and state.clean and state.position.seq == journal.seq
-        self._state = State(
-            position, ledger.next_number, state.epoch if state else 0, clean
+        self._state = _state_after(journal, state, ledger.next_number)
+
+    def _require_space(self, commit: Commit) -> None:
+        """Raise StoreError unless the disk has room for the new store."""
+        state = _state_of(commit)
+        used_bytes = commit.free_map().count(0) * commit.pages.page_bytes
+        journal_bytes = sum(
+            len(each or b"") for each in Journal(self.folder, state, Report()).batches()
         )
+        files.require_space(self._scratch, used_bytes + 2 * journal_bytes)
+
+    def _replay_journal(self, journal: Journal, replay: LenientReplay) -> None:
+        for batch in journal.batches():
+            self._progress("commits replayed")
+            if batch is None:
+                replay.note_gap()
+            else:
+                replay.apply(batch)
 
     def _summarize(self, keyspace: Keyspace) -> None:
         databases = keyspace.databases
@@ -192,6 +195,13 @@ def _state_of(commit: Commit) -> State | None:
     if not record or not records.is_known(record[0]):
         return None
     return records.decode_state(record[: -records.CHECK_BYTES])
+
+
+def _state_after(journal: Journal, old: State | None, next_number: int) -> State:
+    """Return the new store's state. Its journal continues in a new segment."""
+    position = Position(journal.seq, journal.last_segment + 1, BLOCK_BYTES)
+    clean = old is not None and old.clean and old.position.seq == journal.seq
+    return State(position, next_number, old.epoch if old else 0, clean)
 
 
 def _highest_number(tables: Tables) -> int:

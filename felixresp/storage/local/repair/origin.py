@@ -39,10 +39,7 @@ def refuse_other_layout(path: Path, pages: Pages) -> None:
 
 
 def refuse_foreign(folder: Path, commit: Commit) -> None:
-    path, names = database_path(folder), set[bytes]()
-    with suppress(BadPage):
-        for _, _, nodes in commit.pages.walk(commit.meta.main):
-            names = {node.key for node in nodes} or names
+    path, names = database_path(folder), _table_names(commit)
     if names > _OURS:
         empty = {name for name, t in (commit.tables or {}).items() if not t.entries}
         unknown = names - _OURS - empty
@@ -60,6 +57,15 @@ def refuse_foreign(folder: Path, commit: Commit) -> None:
             " server's --dir"
         )
         raise StoreError(msg)
+
+
+def _table_names(commit: Commit) -> set[bytes]:
+    """Return the keys in the last readable leaf of LMDB's main table."""
+    names: set[bytes] = set()
+    with suppress(BadPage):
+        for _, _, nodes in commit.pages.walk(commit.meta.main):
+            names = {node.key for node in nodes} or names
+    return names
 
 
 def _is_blank(pages: Pages) -> bool:

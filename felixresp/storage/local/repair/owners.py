@@ -105,11 +105,10 @@ class Owners:
         )
 
     def _repair_values(self) -> None:
-        salvage, tables = self._salvage, self._tables
         self._drop_superseded()
         lost = self._ownerless("values", _VALUE_BYTES)
         earlier = {}
-        for key, record in salvage.earlier("values"):
+        for key, record in self._salvage.earlier("values"):
             if not self._is_garbage(key):
                 size = (
                     None
@@ -119,8 +118,12 @@ class Owners:
                 earlier[key] = record[:size]
         for key in sorted(lost):
             self._rebuild_value(key, earlier.pop(key, b""))
-        if salvage.missing("values") == 0:
-            return
+        if self._salvage.missing("values") != 0:
+            self._report_dropped_values(earlier)
+
+    def _report_dropped_values(self, earlier: dict[bytes, bytes]) -> None:
+        """Name the values of which nothing is left, as far as that is possible."""
+        salvage, tables = self._salvage, self._tables
         for key, record in salvage.remains.items():
             if (
                 not tables.get("values", key)
@@ -181,18 +184,14 @@ class Owners:
         else:
             body = deltas.BODY.pack(deltas.LOGGED, 0, 0)
         if earlier and _place(earlier) not in self._places:
-            place, how = (
-                _place(earlier),
-                "has an earlier name and settings, and no expiry",
-            )
+            place = _place(earlier)
+            how = "has an earlier name and settings, and no expiry"
         else:
             number = int.from_bytes(key, "big")
-            place = (
-                0,
-                substitute_key(
-                    number, self._shard, lambda name: (0, name) in self._places
-                ),
+            substitute = substitute_key(
+                number, self._shard, lambda name: (0, name) in self._places
             )
+            place = 0, substitute
             how = "has lost its name and settings"
             if is_value(key, hint := earlier or self._salvage.remains.get(key, b"")):
                 how += f"; it may be {describe(hint)}"

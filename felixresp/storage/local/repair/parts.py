@@ -180,7 +180,8 @@ class Parts:
         low, after = prefix, 0
         end = prefix + pack_id(MAX_ID), Node(MAX_ID)
         for key, node in chain(self._nodes(name, prefix), [end]):
-            gap, span, known = Gap.between(after, node.first), Span(low, key), []
+            gap, span = Gap.between(after, node.first), Span(low, key)
+            known = []
             while remaining and remaining[0].first < node.first:
                 known.append(remaining.popleft())
             may_hide = (
@@ -205,15 +206,12 @@ class Parts:
             return None
         due_times = self._due_times(key[:8], node)
         if former_table := self._former_tables.pop(key, ""):
-            may_be_scheduled = is_future = former_table == "schedule"
+            may_be_scheduled = seems_scheduled = former_table == "schedule"
         else:
             may_be_scheduled = salvage.may_lack("schedule", key)
-            is_future = all(due_times) or not salvage.may_lack("nodes", key)
-        if (
-            (may_be_scheduled and is_future)
-            or NEVER in due_times
-            or self._overlaps(key, node)
-        ):
+            seems_scheduled = all(due_times) or not salvage.may_lack("nodes", key)
+        is_scheduled = (may_be_scheduled and seems_scheduled) or NEVER in due_times
+        if is_scheduled or self._overlaps(key, node):
             packed = pack_due_times(due or 1 for due in due_times)
             page = schedule_codec.encode_page(node.last, node.listpack_bytes, packed)
             tables.put("schedule", key, page)
@@ -228,10 +226,8 @@ class Parts:
         below = self._tables.key_below("nodes", key[:8] + node.last.to_bytes(16, "big"))
         if not below.startswith(key[:8]):
             return False
-        return (
-            records.decode_node(below[8:], self._tables.get("nodes", below)).last
-            >= node.first
-        )
+        previous = records.decode_node(below[8:], self._tables.get("nodes", below))
+        return previous.last >= node.first
 
     def _due_times(self, prefix: bytes, node: Node) -> list[int]:
         """Return the entries' times by their due field; 0 for those due at once."""
@@ -263,9 +259,8 @@ class Parts:
         for key in tables.under("iids", prefix):
             _, (_, _, id_, _) = records.decode_iid(key[8:], tables.get("iids", key))
             place = prefix + id_.to_bytes(16, "big")
-            if self._salvage.may_lack(PAYLOADS, place) or not tables.get(
-                "producers", prefix
-            ):
+            may_be_lost = self._salvage.may_lack(PAYLOADS, place)
+            if may_be_lost or not tables.get("producers", prefix):
                 tables.delete("iids", key)
 
     # --- collections; each returns the new body of the value's record
@@ -286,12 +281,28 @@ class Parts:
             if not tables.get(PAYLOADS, key):
                 number = int.from_bytes(prefix, "big")
                 self.lost_chunks.setdefault(number, set()).add(chunk.first)
-        adopted = 0
+        adopted, next_chunk = self._adopt_chunks(prefix, position, next_chunk)
+        if self._has_hole("chunks", prefix) and self._has_hole(PAYLOADS, prefix):
+            self._note(DROPPED, prefix, "perhaps elements")
+        length += adopted
+        if stored_length and length != stored_length:
+            kind = DROPPED if length < stored_length else REBUILT
+            text = f"it has {length} elements instead of {stored_length}"
+            self._note(kind, prefix, text)
+        return CHUNKED_BODY.pack(CHUNKED, length, next_chunk, in_head) + ends
+
+    def _adopt_chunks(
+        self, prefix: bytes, last_position: int, next_chunk: int
+    ) -> tuple[int, int]:
+        """Give each of the list's payloads that lacks a record in ``chunks`` one, after
+        the last chunk. Return how many elements they have, and the new ``next_chunk``.
+        """
+        tables, adopted = self._tables, 0
         for key in tables.under(PAYLOADS, prefix):
             if not tables.get("chunks", key):
                 sizes = element_sizes(tables.get(PAYLOADS, key))
                 adopted += len(sizes)
-                row = CHUNK_RECORD.pack(position + adopted, len(sizes), sum(sizes))
+                row = CHUNK_RECORD.pack(last_position + adopted, len(sizes), sum(sizes))
                 tables.put("chunks", key, records.encode_row(row))
                 next_chunk = max(next_chunk, unpack_id(key[8:]) + 1)
         if adopted:
@@ -299,14 +310,7 @@ class Parts:
                 f"{adopted} elements may be out of order, or have been removed before"
             )
             self._note(REBUILT, prefix, text)
-        if self._has_hole("chunks", prefix) and self._has_hole(PAYLOADS, prefix):
-            self._note(DROPPED, prefix, "perhaps elements")
-        if (length := length + adopted) != stored_length and stored_length:
-            kind = DROPPED if length < stored_length else REBUILT
-            self._note(
-                kind, prefix, f"it has {length} elements instead of {stored_length}"
-            )
-        return CHUNKED_BODY.pack(CHUNKED, length, next_chunk, in_head) + ends
+        return adopted, next_chunk
 
     def _repair_deltas(self, prefix: bytes, body: bytes) -> bytes:
         """Number the remaining edits without gaps."""
@@ -321,11 +325,8 @@ class Parts:
             if old_number < first or (old_number >= following and not takes_all):
                 continue
             if old_number != number:
-                tables.put(
-                    "deltas",
-                    prefix + records.stream_key(number),
-                    tables.get("deltas", key),
-                )
+                new_key = prefix + records.stream_key(number)
+                tables.put("deltas", new_key, tables.get("deltas", key))
                 tables.delete("deltas", key)
             number += 1
         if number < following or (takes_all and self._has_hole("deltas", prefix)):

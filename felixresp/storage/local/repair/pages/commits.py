@@ -62,9 +62,8 @@ def overflow_of(pages: Pages, page: bytes, node: Node) -> range:
     if not (needed := pages.overflow(page, node)):
         return needed
     first, flags, count = OVERFLOW_HEAD.unpack_from(pages.page(needed.start))
-    if (first, flags) != (needed.start, OVERFLOW) or not len(
-        needed
-    ) <= count <= pages.count - first:
+    has_header = (first, flags) == (needed.start, OVERFLOW)
+    if not (has_header and len(needed) <= count <= pages.count - first):
         raise BadPage(needed.start)
     return range(first, first + count)
 
@@ -114,12 +113,14 @@ class Commit:
             or max(self.free, default=0) > meta.commit
         ):
             return False
-        used = bytearray(meta.last_page + 1)
+        return self._uses_each_page_once(self.free, [meta.free, *trees])
+
+    def _uses_each_page_once(
+        self, free: dict[int, memoryview], trees: list[Tree]
+    ) -> bool:
+        used = bytearray(self.meta.last_page + 1)
         try:
-            for numbers in (
-                *self.free.values(),
-                *map(self.pages_of, [meta.free, *trees]),
-            ):
+            for numbers in (*free.values(), *map(self.pages_of, trees)):
                 for number in numbers:
                     if not META_PAGES <= number < len(used) or used[number]:
                         return False
@@ -211,6 +212,23 @@ def _search_commit(pages: Pages, known: Commit) -> Commit | None:
 
     A free list's last key is its commit, and it lists every earlier main table.
     """
+    mains, lists = _find_roots(pages)
+    for commit, root, depth in sorted(lists, reverse=True)[:_SEARCHED_MAX]:
+        with suppress(BadPage):
+            free = _free_tree(pages, root, depth)
+            is_free = Commit(pages, known.meta._replace(free=free)).free_map()
+            for main in [main for main in mains if not is_free[main.root]]:
+                found = Commit(pages, Meta(free, main, 0, commit, is_valid=True))
+                found.meta = found.meta._replace(last_page=found.counted_pages() - 1)
+                # With nothing else to go by, it need only account for the file's size.
+                fits = not known.tables and found.counted_pages() == pages.count
+                if commit >= max(known.free or [0]) and (fits or found.is_whole()):
+                    return found
+    return None
+
+
+def _find_roots(pages: Pages) -> tuple[list[Tree], list[tuple[int, int, int]]]:
+    """Scan all pages for what may be a main table, or the root of a free list."""
     mains: list[Tree] = []
     lists: list[tuple[int, int, int]] = []  # Commit, root and depth.
     parents: dict[int, list[int]] = {}  # By their last child.
@@ -227,18 +245,7 @@ def _search_commit(pages: Pages, known: Commit) -> Commit | None:
     for commit, root, depth in lists:  # It grows meanwhile.
         if depth < 4:
             lists.extend((commit, up, depth + 1) for up in parents.get(root, ()))
-    for commit, root, depth in sorted(lists, reverse=True)[:_SEARCHED_MAX]:
-        with suppress(BadPage):
-            free = _free_tree(pages, root, depth)
-            is_free = Commit(pages, known.meta._replace(free=free)).free_map()
-            for main in [main for main in mains if not is_free[main.root]]:
-                found = Commit(pages, Meta(free, main, 0, commit, is_valid=True))
-                found.meta = found.meta._replace(last_page=found.counted_pages() - 1)
-                # With nothing else to go by, it need only account for the file's size.
-                fits = not known.tables and found.counted_pages() == pages.count
-                if commit >= max(known.free or [0]) and (fits or found.is_whole()):
-                    return found
-    return None
+    return mains, lists
 
 
 def _free_tree(pages: Pages, root: int, depth: int) -> Tree:

@@ -88,9 +88,8 @@ class Salvage:
 
     def holes_under(self, name: str, prefix: bytes) -> Iterator[Span]:
         holes = self.holes[name]
-        for at in range(
-            bisect_right(holes, prefix, key=lambda hole: hole.high), len(holes)
-        ):
+        first = bisect_right(holes, prefix, key=lambda hole: hole.high)
+        for at in range(first, len(holes)):
             if holes[at].low[: len(prefix)] > prefix:
                 return
             yield holes[at]
@@ -117,9 +116,8 @@ class Salvage:
             if not self._is_read[number] and self._table_at(number) == name:
                 page = self._pages.page(number)
                 for node in nodes_of(page, number, LEAF):
-                    is_missing = self.may_lack(name, node.key) and not self.tables.get(
-                        name, node.key
-                    )
+                    in_hole = self.may_lack(name, node.key)
+                    is_missing = in_hole and not self.tables.get(name, node.key)
                     if is_missing and (row := reader.intact(page, node)):
                         yield node.key, row[1][: -records.CHECK_BYTES]
 
@@ -169,18 +167,15 @@ class Salvage:
         # A page is free for sure if the last commit either freed it or found it free.
         was_free = before.free_map()
         for number, free in enumerate(self._is_free):
-            self._is_disputed[number] = bool(free) and (free == 1) == bool(
-                was_free[number]
-            )
+            contradicts = (free == 1) == bool(was_free[number])
+            self._is_disputed[number] = bool(free) and contradicts
         root = commit.meta.main.root
-        if (root < count and self._is_disputed[root]) or self._trees.keys() - set(
-            NAMES
-        ):
+        is_root_disputed = root < count and self._is_disputed[root]
+        if is_root_disputed or self._trees.keys() - set(NAMES):
             self._trees = {}
         is_reached = bytearray(count)
-        for number, _, _ in chain.from_iterable(
-            map(self._leaves, self._trees.values())
-        ):
+        leaves = chain.from_iterable(map(self._leaves, self._trees.values()))
+        for number, _, _ in leaves:
             if number < count:
                 self._is_disputed[number] |= is_reached[number]
                 is_reached[number] = 1
@@ -243,9 +238,8 @@ class Salvage:
         self._is_read[number] = 1
         for node in nodes:
             if not (row := reader.intact(page, node)):
-                row = reader.corrected(
-                    page, node.data_at - len(node.key) - NODE_HEAD.size
-                )
+                node_at = node.data_at - len(node.key) - NODE_HEAD.size
+                row = reader.corrected(page, node_at)
                 what = "a flipped bit, which is corrected, in " if row else ""
                 self._report.add(
                     DAMAGED, f"data.mdb: {what}a record of the table {name}"

@@ -67,9 +67,8 @@ class Dataset:
     def ids(self, stream: Stream, first: EntryID, last: EntryID) -> Iterator[EntryID]:
         """Yield the IDs of the entries in this range."""
         if stream.nodes and first <= last:
-            for node in stream.nodes[
-                max(stream.node_index(first), 0) : stream.node_index(last) + 1
-            ]:
+            start = max(stream.node_index(first), 0)
+            for node in stream.nodes[start : stream.node_index(last) + 1]:
                 view = self.view(stream, node)
                 for at in range(view.position(first), view.position(last + 1)):
                     if view.is_live(at):

@@ -106,14 +106,8 @@ class DoubtfulGroups:
                 self.repeat(group, group.head + 1, change.head)
                 self._move_head(group, change.head)
             case c.Sought() | c.GroupCreated():
-                apply(
-                    replace(
-                        change,
-                        entries_up_to_head=self._data.count_until(
-                            group.stream, change.head
-                        ),
-                    )
-                )
+                count = self._data.count_until(group.stream, change.head)
+                apply(replace(change, entries_up_to_head=count))
             case c.ConsumerCreated() if change.consumer.name not in group.consumers:
                 apply(change)
             case c.Charged() | c.WindowsShifted():  # A refund's charge may be lost.

@@ -56,11 +56,9 @@ class Journal:
         state = self._state
         for number in self._numbers:
             path = segment_path(self._folder, number)
-            at = (
-                state.position.offset
-                if state and number == self._first
-                else BLOCK_BYTES
-            )
+            at = BLOCK_BYTES
+            if state and number == self._first:
+                at = state.position.offset
             with _loaded(path) as data:
                 salt = self._salt(data, path, number)
                 while found := self._next_frame(data, at, salt, path):

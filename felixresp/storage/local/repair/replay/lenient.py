@@ -276,7 +276,9 @@ class LenientReplay:
 
     def _repeat_if_below_head(self, stream: Stream, id_: EntryID) -> None:
         """The journal may bring back a lost entry, which must not look finished."""
-        for group in stream.groups.values() if self._overlaps else ():
+        if not self._overlaps:
+            return
+        for group in stream.groups.values():
             if self._cursors.get(group, MAX_ID) < id_ <= group.head:
                 self._groups.repeat(group, id_, id_)
 
@@ -324,7 +326,9 @@ class LenientReplay:
                 self._report_gaps(stream, self._gaps[stream.number])
         for value in self._existing(self._substitutes):
             self._report.add(REBUILT, f"{name_value(value)} {self._substitutes[value]}")
-        for stream in self._keyspace.streams() if not self._report.is_lossless else ():
+        if self._report.is_lossless:
+            return
+        for stream in self._keyspace.streams():
             for group in stream.groups.values():
                 self._groups.wake(group)
             if stream in self._may_lack_groups:
@@ -368,9 +372,8 @@ class LenientReplay:
         """Remove the elements without a payload. Until now they kept the positions."""
         elements = value.elements()
         start = len(elements.head)
-        for is_lost, run in groupby(
-            list(elements.chunks), lambda one: one.first in lost
-        ):
+        runs = groupby(list(elements.chunks), lambda chunk: chunk.first in lost)
+        for is_lost, run in runs:
             chunks = list(run)
             count = sum(chunk.live for chunk in chunks)
             if is_lost:

@@ -55,8 +55,8 @@ class LostLetters:
                     among = name_range(lowest, max(ids, default=lowest))
                     text = (
                         f"any {self._what} among the entries {among} count as finished"
+                        "; read them before retention or a trim deletes them"
                     )
-                    text += "; read them before retention or a trim deletes them"
                     self._report.add(UNKNOWN, f"{name_group(group)}: {text}")
 
     def _candidates(self, group: Group, ranges: Iterable[Range]) -> Iterator[EntryID]:

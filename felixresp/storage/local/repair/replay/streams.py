@@ -87,9 +87,8 @@ class DoubtfulStream:
         top = nodes[-1].last if nodes else 0
         # Never into a node from before the doubt: a later Lost means that alone.
         opens = change.opens or not nodes or top != self._last_entry
-        if self._add(
-            c.Appended(self._stream, id_, entry, change.size, opens), id_, top
-        ):
+        appended = c.Appended(self._stream, id_, entry, change.size, opens)
+        if self._add(appended, id_, top):
             self._last_entry = id_
 
     def _schedule(self, change: c.Scheduled) -> None:
