@@ -133,9 +133,8 @@ class _Reporter:
             if not (row.fixed or row.local)
         ]
         users = sorted(bytes(user) for user in self._server.users.all())
-        return sha256(repr((self._shard.secret, values, users)).encode()).hexdigest()[
-            :8
-        ]
+        text = repr((self._shard.secret, values, users))
+        return sha256(text.encode()).hexdigest()[:8]
 
 
 if __name__ == "__main__":

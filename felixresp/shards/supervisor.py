@@ -320,8 +320,9 @@ class Supervisor:
         for id_, child in self._shards().items():
             if not self._must_stay(id_, child):
                 child.stop()
-        for child in () if self._shards() else children:
-            child.stop()
+        if not self._shards():
+            for child in children:
+                child.stop()
 
     def _can_hand_over(self) -> bool:
         """Whether a recent survey shows another live node."""
