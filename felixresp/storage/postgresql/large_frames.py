@@ -1,7 +1,7 @@
 """Send a large commit through a temporary table, from which one statement takes it.
 
-As a parameter it would be copied several times, with the GIL held. Some hundred
-megabytes then stop the heartbeat for long enough to cause a failover.
+As a statement's parameter, the data would be copied several times with the GIL held.
+Some hundred megabytes then stop the heartbeat for long enough to cause a failover.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from felixresp.storage.postgresql.connection.link import Link
 
 PIECE_BYTES: Final = 8 * MiB
 LARGE_BYTES: Final = 8 * PIECE_BYTES
-# The frames up to number $5: from the table, or without one from the array $6.
+# Each of these two queries yields a commit's frames, the last with the number $5.
+# FROM_ARRAY reads the array $6, for a role that may not create temporary tables.
 FROM_TABLE: Final = """
 select id, $5 - back, (
     select string_agg(data, ''::bytea order by start) from pg_temp.piece

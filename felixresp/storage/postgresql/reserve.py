@@ -16,7 +16,7 @@ from felixresp.config import MiB
 from felixresp.storage.postgresql.connection.connecting import PG_ERRORS, DiskFull
 from felixresp.storage.postgresql.connection.link import Link, Links
 
-_RESERVE_BYTES: Final = MiB  # Once for small frames, and once for those in TOAST.
+_RESERVE_BYTES: Final = MiB  # Reserved twice: for small frames, and for those in TOAST.
 _ROW_BYTES: Final = 512
 _HEADROOM: Final = 4  # Writes resume once this multiple of the reserve is free.
 _RETRY_S: Final = 1.0
@@ -29,13 +29,15 @@ from generate_series({}, {}) as n on conflict do nothing;
 """
 _ROWS: Final = _RESERVE_BYTES // _ROW_BYTES
 _FILL: Final = _PAD.format(_ROW_BYTES, 2, _ROWS) + _PAD.format(_RESERVE_BYTES, 1, 1)
-# Deleted frames leave their space in the table or in its TOAST table: either will do.
+# Inserts that test for free space. Deleted frames leave their space in the table or in
+# its TOAST table, so there is a probe for each, and either will do.
 _PROBES: Final = (
     _PAD.format(_HEADROOM * _RESERVE_BYTES, _ROWS + 1, _ROWS + 1),
     _PAD.format(_ROW_BYTES, _ROWS + 1, _ROWS + _HEADROOM * _ROWS),
 )
 _DROP_PROBE: Final = f"delete from frame where partition = -1 and -seq > {_ROWS};"
-# With a row, vacuum creates the table's maps now; it would fail on a full disk.
+# Once ``record`` has a row, vacuum creates its free space and visibility maps. That
+# must happen early, because it would fail on a full disk.
 _PAD_RECORDS: Final = """
 insert into record values (-1, 'padding', '', repeat('0', 10000)::bytea)
 on conflict do nothing
@@ -47,7 +49,8 @@ _RECORDS: Final = "vacuum (index_cleanup {}, skip_locked) record"
 
 
 class Reserve:
-    """Its coroutines run on the I/O thread."""
+    """Keeps the padding rows, and tracks whether the disk is full. Its coroutines run
+    on the I/O thread."""
 
     def __init__(self, links: Links) -> None:
         self.full = False  # Commands that add data are refused.
@@ -88,17 +91,20 @@ class Reserve:
                 await asyncio.sleep(_RETRY_S)
 
     async def _fill(self, link: Link, probe: str) -> bool:
-        """Whether there is space, and the reserve is in place."""
+        """Try to put the reserve in place; return whether it is, with space to
+        spare."""
         if not self.full:
             if not await link.fetch(_EXISTS):
                 await link.execute(_FILL + _PAD_RECORDS)
                 await _vacuum(link, _RECORDS)
                 await _vacuum(link, _FRAMES)
             return not self.full
+
         await asyncio.sleep(_RETRY_S)
         await _vacuum(link, _RECORDS)
         if not self.checkpoint_fits:
             return False
+
         await _vacuum(link, _FRAMES)
         await link.execute(probe + _FILL + _DROP_PROBE)
         self.full = self.exhausted = False

@@ -33,7 +33,8 @@ on conflict (partition, part, key) do update set value = excluded.value
 
 
 async def refuse_unfinished(link: Link) -> None:
-    """``link`` leads to the store's first PostgreSQL."""
+    """Raise Unfinished if the marker is there. ``link`` must lead to the store's first
+    PostgreSQL."""
     if await link.fetch(_READ):
         emptying = "drop the schemas felixresp and felixresp_*"
         raise Unfinished(link.address.shown, emptying)
@@ -61,7 +62,8 @@ class MarkerRow:
 
     def write(self, commits: Mapping[int, int]) -> None:
         self._fetch(_WRITE, json.dumps(list(commits.items())).encode())
-        # A report may say that a shard has no foreign keys, and new data may have some.
+        # An old report may say that a shard has no keys of other shards' slots, which
+        # need not be true of the new data.
         if self._fetch("select 1 where to_regclass('felixresp.report') is not null"):
             self._fetch("delete from felixresp.report")
 

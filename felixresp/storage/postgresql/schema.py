@@ -48,7 +48,7 @@ alter table frame alter data set storage external;
 alter table record alter value set storage external;
 insert into partition values (0, 0, null, 0, true);
 """
-# A restore creates the primary keys last, when all rows are there.
+# A restore creates the primary keys last, so they show that all rows are there.
 _IDENTITY = """
 select format, secret,
     (select substring(value for 1) from record
@@ -68,8 +68,9 @@ where oid = to_regclass('cluster') and relreplident = 'd'
 """
 _IS_OUTDATED = f"select 1 from cluster where format < {FORMAT}"
 _RAISE_FORMAT = f"update cluster set format = {FORMAT} where format < {FORMAT}"
-# A running standby of format 1 never reads the format again. Its takeover needs this
-# column, and so fails from now on. An autovacuum yields within the timeout.
+# A running standby of format 1 never reads the format again. Its takeover needs the
+# column ``clean``, so the rename makes it fail from now on. The lock timeout is long
+# enough for an autovacuum to give up its lock.
 _UPGRADE = """
 set local lock_timeout = '1500ms';
 alter table partition rename clean to stopped_cleanly;
@@ -78,11 +79,11 @@ alter table node add keep_from bigint not null default 0
 
 
 class Incomplete(OSError):
-    """Retried like a failed connection."""
+    """The tables are not complete yet. It is retried like a failed connection."""
 
 
 async def make_tables(link: Link) -> None:
-    """Unless they exist, or another server creates them first."""
+    """Create the tables, unless they exist or another server creates them first."""
     ((has_schema, has_tables),) = await link.fetch(_EXISTS, link.address.schema)
     if not has_tables:
         for (other,) in await link.fetch(_OTHER_SHARD):
@@ -94,6 +95,7 @@ async def make_tables(link: Link) -> None:
                 " store's first PostgreSQL"
             )
             raise Misplaced(msg)
+
         # Even "if not exists" needs the right to create schemas.
         schema = "" if has_schema else f"create schema {link.address.schema};"
         try:
@@ -109,14 +111,15 @@ def tables_sql(format_: int, secret: str) -> str:
 
 
 async def read_secret(link: Link) -> str:
-    """What only the servers of this store know. Raises StoreError for data that this
-    release cannot read, and Incomplete during a restore."""
+    """Return the secret that the servers of this store share. Raises StoreError for
+    data that this release cannot read, and Incomplete during a restore."""
     for format_, secret, version, complete, is_owner in await link.fetch(_IDENTITY):
         refuse_unknown(format_, SHARDED_FORMAT, "the tables in PostgreSQL")
         if format_ == SHARDED_FORMAT and link.address.shard is None:
             raise Sharded(link.address.shown)
         if version:
             records.require_known(version[0], "the checkpoint in PostgreSQL")
+
         if complete and format_ < FORMAT and not is_owner:
             msg = (
                 "the tables in PostgreSQL need an upgrade, which only their owner may"
@@ -125,6 +128,7 @@ async def read_secret(link: Link) -> str:
             raise StoreError(msg)
         if complete:
             return str(secret)
+
     msg = "the tables lack rows or primary keys, as during a restore"
     raise Incomplete(msg)
 
@@ -135,8 +139,11 @@ async def is_outdated(link: Link) -> bool:
 
 
 async def allow_format_update(link: Link) -> None:
-    """Before 0.6.0 the table ``cluster`` got no primary key, and PostgreSQL refuses to
-    update such a table in a publication. Raises StoreError."""
+    """Make sure that the table ``cluster`` can be updated. Raises StoreError.
+
+    Before 0.6.0 it got no primary key, and PostgreSQL refuses to update such a table if
+    it is in a publication.
+    """
     if await link.fetch(_LACKS_REPLICA_IDENTITY):
         alter = f"alter table {link.address.schema}.cluster replica identity full"
         try:
@@ -153,5 +160,6 @@ async def begin_upgrade(link: Link) -> None:
     """Raise the format in a transaction, which the caller ends."""
     await allow_format_update(link)
     await link.execute("begin")
-    if await link.execute(_RAISE_FORMAT) == "UPDATE 1":  # Or another server did.
+    # No row is updated if another server has upgraded the tables meanwhile.
+    if await link.execute(_RAISE_FORMAT) == "UPDATE 1":
         await link.execute(_UPGRADE)

@@ -23,14 +23,15 @@ from felixresp.storage.postgresql.connection.connecting import (
 from felixresp.storage.postgresql.connection.link import Link, Links, Unconfirmed
 from felixresp.storage.shared import SharedSettings
 
-_KEEP_S: Final = 1.0  # All clients wait meanwhile.
+_KEEP_S: Final = 1.0  # How long a write is retried. All clients wait meanwhile.
 _SILENCE_S: Final = 0.6
 _READ_S: Final = 20.0
 _SALT_BYTES: Final = 16
 _REFUSALS: Final = (TooLarge, DiskFull)
 
-# A statement that timed out may still run, even after the one that undoes it: the
-# higher number wins, and a deleted row stays as a tombstone. A takeover waits for it.
+# A statement that timed out may still run, even after the one that undoes it. So
+# statements are numbered: the higher number wins, and a deleted row stays as a
+# tombstone. The lock on ``partition`` makes a takeover wait for the statement.
 _PUT: Final = """
 with owned as
     (select from partition
@@ -46,7 +47,7 @@ _READ: Final = "select number, name, started, value from setting"
 
 
 class SettingTable:
-    """Runs on the I/O thread."""
+    """Reads and writes the table ``setting``, on the I/O thread."""
 
     def __init__(self, links: Links, secret: Callable[[], str]) -> None:
         self._address = links.address
@@ -54,7 +55,7 @@ class SettingTable:
         self._link = Link(links, _SILENCE_S)
         self._secret = secret
         self._rows: dict[bytes, SharedSettings] = {}
-        self._number = 0  # Of the newest statement.
+        self._number = 0  # The number of the newest write.
         self._undoing: asyncio.Task[None] | None = None
 
     async def close(self) -> None:
@@ -83,6 +84,7 @@ class SettingTable:
         silent = f"{self._address.shown} does not answer"
         if self._undoing is not None and not self._undoing.done():
             raise StoreError(silent)
+
         try:
             put = partial(self._put, changed)
             is_primary = await self._link.retry(put, _KEEP_S, _REFUSALS)
@@ -97,6 +99,7 @@ class SettingTable:
         if not is_primary:
             msg = "another server owns the data"
             raise StoreError(msg)
+
         for name, row in changed.items():
             self._rows.pop(name, None)
             if row is not None:
@@ -107,13 +110,15 @@ class SettingTable:
             await self._link.retry(partial(self._put, before), final=(TooLarge,))
 
     async def _put(self, changed: Mapping[bytes, SharedSettings | None]) -> bool:
-        """False if this server is deposed: nothing was written."""
+        """Write the rows. Returns False if this server is deposed: nothing was
+        written."""
         self._number += 1
         names = list(changed)
         started = [self._mask(row and row.started) for row in changed.values()]
         values = [self._mask(row and row.value) for row in changed.values()]
         args = self._node, self._number, names, started, values
         size = sum(len(value or b"") for value in values)
+
         statement = _PUT.format(durable=self._address.durable_sql)
         tag = await self._link.execute(statement, *args, size=size)
         if not await self._address.is_durable(self._link):

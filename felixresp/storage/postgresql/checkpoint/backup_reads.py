@@ -26,7 +26,8 @@ from felixresp.system.out_of_memory import describe_error
 
 _SILENCE_S: Final = 15.0
 _SESSION: Final = {
-    "idle_in_transaction_session_timeout": "10min",  # While a slow client reads a page.
+    # The transaction is idle while a slow client reads a page.
+    "idle_in_transaction_session_timeout": "10min",
 }
 _BEGIN: Final = "begin isolation level repeatable read read only"
 
@@ -43,6 +44,7 @@ class BackupReader:
         place = self._table.place
         writer = ChunkWriter(place)
         reading = loop.create_task(self._begin())
+
         try:
             while True:
                 while not reading.done():
@@ -58,7 +60,8 @@ class BackupReader:
             raise NoAnswer(msg) from error
         finally:
             reading.cancel()
-            del reading  # It holds the error, whose traceback holds this frame.
+            # The task holds the error, whose traceback holds this frame: a cycle.
+            del reading
             self._link.close()
 
     async def _begin(self) -> list[tuple[str, list[Any]]]:

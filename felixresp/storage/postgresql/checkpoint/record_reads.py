@@ -17,17 +17,19 @@ from felixresp.storage.formats.records import State
 
 STATE: Final = b"state"
 _ROWS: Final = 5000  # Per fetch.
-_BYTES: Final = 4 * MiB  # Per fetch, besides its last row.
+_BYTES: Final = 4 * MiB  # A fetch ends with the row that reaches this size.
 _PREFIXES: Final = 100  # Per fetch.
 
-# Not "key = any", for which PostgreSQL 15 without statistics reads the whole part.
+# A lateral join, because for "key = any(...)" PostgreSQL 15 without statistics reads
+# all rows of the part.
 GET: Final = """
 select key, value from unnest($2::bytea[]) as wanted, lateral (
     select key, value from record
     where partition = 0 and part = $1 and key = wanted limit 1
 ) as found
 """
-# Without an array, whose type asyncpg would look up first on each new connection.
+# Unlike GET this takes no array, whose type asyncpg would first have to look up on each
+# new connection.
 GET_STATE: Final = """
 select key, value from record where partition = 0 and part = 'state' and key = 'state'
 """
@@ -79,12 +81,15 @@ class Page(NamedTuple):
         """The page after this one, which had these rows; None if it was the last."""
         if len(found) < self.limit and sum(len(row[1]) for row in found) < _BYTES:
             return None
-        limit = min(2 * len(found), _ROWS)  # Rows beyond _BYTES are read in vain.
+        # Follow the size of this page, since PostgreSQL reads the rows beyond _BYTES in
+        # vain.
+        limit = min(2 * len(found), _ROWS)
         return Page(found[-1][0] + b"\0", self.end, limit)  # The next possible key.
 
 
 class Records(ABC):
-    """Its methods raise NoAnswer, Corrupt, or StoreError for an unknown version."""
+    """Reads records and frames through ``_fetch``. The methods raise NoAnswer, Corrupt,
+    or StoreError for an unknown version."""
 
     place: str
 
@@ -95,7 +100,7 @@ class Records(ABC):
         """Raise if payloads are missing for another reason than damage."""
 
     def read_state(self) -> State | None:
-        """None where there is no checkpoint yet."""
+        """Return the checkpoint's state; None if there is no checkpoint yet."""
         return self._state(self._fetch(GET_STATE))
 
     def _state(self, found: list[Any]) -> State | None:

@@ -45,14 +45,14 @@ from felixresp.system.out_of_memory import describe_error
 LOST_CHECKPOINT: Final = "PostgreSQL lost a checkpoint it had confirmed"
 _SWEPT_PREFIXES: Final = 100  # Per statement: thousands of keys may have been dropped.
 _WRITE_BYTES: Final = MiB  # Per statement.
-_WRITE_ROWS: Final = 5000  # The same. Heartbeats wait while they are encoded.
+_WRITE_ROWS: Final = 5000  # Per statement. Heartbeats wait while rows are encoded.
 _WRITE_SILENCE_S: Final = 5.0
 _SLOWEST_BYTES_PER_S: Final = 64 * 1024
-_EXTENT_ROWS: Final = 1000  # Extents per statement.
+_EXTENT_ROWS: Final = 1000  # Collections per _EXTENTS statement.
 _GARBAGE_MAX: Final = 20_000  # Records of dropped keys deleted per checkpoint.
 # How long reads are retried. All clients wait meanwhile, and most time out after 5 s.
 _READ_S: Final = 3.0
-_LOAD_S: Final = 20.0  # The same during recovery.
+_LOAD_S: Final = 20.0  # How long reads are retried during recovery.
 _READ_SILENCE_S: Final = 1.0
 
 _PUT: Final = """
@@ -78,20 +78,24 @@ delete from record where ctid = any(array(
         where partition = 0 and part = span.part and key >= low and key < high limit $4
     ) as found limit $4))
 """
-# This lock lets commits pass, and makes a takeover wait for the checkpoint's end.
+# Checks the epoch. Its lock does not block commits, but makes a takeover wait for the
+# checkpoint's end.
 _OWNED: Final = """
 select 1 from partition where id = 0 and epoch = $1 and node = $2
 for key share
 """
 _IDLE_TIMEOUT: Final = "set local idle_in_transaction_session_timeout = '{}s'"
-# Standbys may keep the frames from $2 on. A short outage does not cost them that.
+# Deletes the frames below $1, the checkpoint's position. It keeps those that a standby
+# still needs, but none below $2. A standby counts for 30 s after its last heartbeat, so
+# that a short outage does not cost it its frames.
 _CUT: Final = f"""
 delete from frame where partition = 0 and seq < least($1, greatest($2, (
     select coalesce(min(keep_from), $1) from node
     where id <> $3 and seen > now() - interval '30 s')))
     and (select {is_free(KEEP_FRAMES)})
 """
-# No frame tells standbys of a fill, so the writer of this row does.
+# fill() and clear() write no frames. Standbys notice them by this row, whose
+# transaction ID changes with each write.
 _FILLED: Final = """
 insert into record values (-2, 'filled', '', '')
 on conflict (partition, part, key) do update set value = excluded.value
@@ -111,8 +115,11 @@ _T = TypeVar("_T")
 
 
 class RecordTable(Records):
-    """``epoch`` returns this server's current epoch; ``on_doubt`` is called, on any
-    thread, when the database is not as this server left it."""
+    """Reads and writes the primary's checkpoints.
+
+    ``epoch`` returns this server's current epoch. ``on_doubt`` is called, on any
+    thread, when the database is not as this server left it.
+    """
 
     def __init__(
         self,
@@ -166,7 +173,8 @@ class RecordTable(Records):
         image.read_groups(self._reader(), groups)
 
     def _explain_missing(self) -> None:
-        """After a restore a missing node is not damage, and must not be written off."""
+        """Raise NoAnswer if the database has lost its last checkpoint, as by a restore.
+        A missing node is no damage then, and its entries must not count as lost."""
         if self._read(self.lost_checkpoint):
             self._on_doubt()
             raise NoAnswer(LOST_CHECKPOINT)
@@ -206,15 +214,18 @@ class RecordTable(Records):
         dropped: Iterable[tuple[int, bool]],
         pause: Pause,
     ) -> bool:
-        """One checkpoint; ``dropped`` are numbers, and whether of a stream.
+        """Write one checkpoint, and return whether garbage is left for the next one.
 
-        True when garbage is left for the next one. Raises WriteFailed.
+        ``dropped`` has the number of each dropped value, and whether it has further
+        records, as a stream does. Raises WriteFailed.
         """
         with self._writer(state.epoch, pause) as writer:
             image.write(writer, self._inherit_extents(writer, values), dropped)
             has_garbage = writer.sweep()
             writer.put("state", STATE, records.encode_state(state))
             writer.flush()
+            # Frames are deleted in the transaction that stores their changes. Deleted
+            # any earlier, a crash would lose those changes.
             writer.run(_CUT, state.position.seq, self.oldest_kept, self._links.node)
         self._known_seq = state.position.seq
         return has_garbage
@@ -222,13 +233,16 @@ class RecordTable(Records):
     def _inherit_extents(
         self, writer: _Writer, values: Iterable[ValueSnapshot]
     ) -> Iterator[ValueSnapshot]:
-        """Frames do not tell a standby which records hold a collection's deltas."""
+        """Yield the values, after looking up which records hold each collection's
+        deltas where that is unknown. A former standby cannot tell that from the frames.
+        """
         unknown: list[DeltaSnapshot] = []
         for each in values:
             if type(each) is DeltaSnapshot and each.inherited:
                 unknown.append(each)
             else:
                 yield each
+
         rest = iter(unknown)
         while batch := list(islice(rest, _EXTENT_ROWS)):
             by_key = {records.stream_key(value.number): value for value in batch}
@@ -265,19 +279,24 @@ class RecordTable(Records):
         try:
             writer = _Writer(link, self._io, pause)
             writer.run("begin")
-            # The table stays locked against a restore from here on.
+            # This read locks the table until the commit, so no restore can replace it
+            # after the check.
             if call(self.lost_checkpoint(link)):
                 self._on_doubt()
                 raise WriteFailed(LOST_CHECKPOINT)
+
             yield writer
             writer.flush()
+            # Check the epoch last, as its lock holds up a takeover. Without the check,
+            # a deposed primary could overwrite its successor's records.
             if not writer.fetch(_OWNED, epoch, self._links.node):
                 self._on_doubt()
                 msg = "another server took over, or a commit lost its connection"
                 raise WriteFailed(msg)
             writer.run("commit")
-        except Exception as exc:  # Memory may be short too.
-            self._write_silence_s = link.silence_s  # A timeout has doubled it.
+        except Exception as exc:  # This includes MemoryError.
+            # If a timeout has doubled the deadline, keep that for the next checkpoint.
+            self._write_silence_s = link.silence_s
             failure = WriteFailed(
                 f"cannot write to {self.place}: {describe_error(exc)}"
             )
@@ -321,15 +340,19 @@ class _Writer:
             self._pause()
 
     def flush(self) -> None:
-        if self._bytes > 2 * _WRITE_BYTES:  # A message on its way counts as idle time.
+        # PostgreSQL counts the time in which a message arrives as idle, so a large one
+        # needs a longer timeout.
+        if self._bytes > 2 * _WRITE_BYTES:
             seconds = IDLE_TRANSACTION_S + self._bytes // _SLOWEST_BYTES_PER_S
             self.run(_IDLE_TIMEOUT.format(seconds))
+
         deleted = [place for place, data in self._changed.items() if data is None]
         if deleted:
             self.run(_DELETE, *map(list, zip(*deleted, strict=True)))
         put = [(*at, data) for at, data in self._changed.items() if data is not None]
         if put:
             self.run(_PUT, *map(list, zip(*put, strict=True)))
+
         self._changed.clear()
         self._bytes = 0
 
@@ -340,6 +363,7 @@ class _Writer:
         rows = self.fetch(
             "select key from record where partition = 0 and part = 'garbage'"
         )
+
         for at in range(0, len(rows), _SWEPT_PREFIXES):
             prefixes = [prefix for (prefix,) in rows[at : at + _SWEPT_PREFIXES]]
             spans = [
@@ -352,6 +376,9 @@ class _Writer:
             if budget <= 0:
                 return True
             self._pause()
+
+            # Unmark the prefixes only now that all their records are deleted. Otherwise
+            # the rest would stay for ever.
             for prefix in prefixes:
                 self.delete("garbage", prefix)
         return False

@@ -23,14 +23,16 @@ NO_CHECKPOINT: Final = State(Position(1, 0, 0), 1, 0, clean=True)
 
 
 class Recovery:
-    """Loads the last checkpoint. Raises StoreError."""
+    """Loads the last checkpoint when it is made, and replays frames on request. Raises
+    StoreError."""
 
     def __init__(self, table: Records, keyspace: Keyspace) -> None:
         self.keyspace = keyspace
-        self.replayed_bytes = 0  # Since the checkpoint.
+        self.replayed_bytes = 0  # Counted from the checkpoint's position.
         # Values for the next checkpoint to delete, besides the ledger's.
         self.dropped: Sequence[tuple[int, bool]] = ()
         self._table = table
+
         found = table.read_state()
         self._state = found or NO_CHECKPOINT
         if found is not None:
@@ -38,7 +40,9 @@ class Recovery:
             keyspace.ledger.know_number(found.next_number - 1)
         if not keyspace.ledger.maintenance.is_standby:
             keyspace.ledger.note_loaded()
-        # A cycle would keep the replay's index, and so every value, for ever.
+
+        # Replay gets only a weak reference to this object. A cycle would keep Replay's
+        # index of all values, and so the values themselves, alive for ever.
         this = weakref.proxy(self)
         self._replay = Replay(keyspace, partial(type(self)._read, this))
         self._seq = self._state.position.seq
@@ -62,6 +66,7 @@ class Recovery:
         if number != self._seq or not records.checksum_ok(frame_key(number), frame):
             why = "is damaged" if number == self._seq else "is missing"
             raise self._unusable(why)
+
         data = frame[: -records.CHECK_BYTES].removeprefix(CHECKPOINT_MARK)
         try:
             self._replay.apply(data)
@@ -70,6 +75,7 @@ class Recovery:
             raise LaterRelease(place, str(unknown)) from unknown
         except Damaged as damage:
             raise self._unusable(str(damage)) from damage
+
         self._replay.tidy()
         self.replayed_bytes += len(data)
         self._seq += 1

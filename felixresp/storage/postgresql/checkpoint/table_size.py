@@ -10,7 +10,7 @@ from felixresp.clock import boot_seconds
 from felixresp.storage.postgresql.connection.connecting import PG_ERRORS
 from felixresp.storage.postgresql.connection.link import Links
 
-# With their indexes and TOAST tables. The other tables have a few rows.
+# The two large tables, with their indexes and TOAST tables. The others have few rows.
 SIZE: Final = """
 select pg_total_relation_size('record') + pg_total_relation_size('frame')
 """
@@ -19,7 +19,7 @@ _SILENCE_S: Final = 2.0
 
 
 class TableSize:
-    """No client waits for a measurement: it gets the last one."""
+    """Caches the size, so that no client waits for a measurement."""
 
     def __init__(self, links: Links) -> None:
         self.bytes = 0

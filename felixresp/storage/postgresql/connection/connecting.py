@@ -63,7 +63,7 @@ IDLE_TRANSACTION_S: Final = 10
 _SESSION = {
     "default_transaction_isolation": "read committed",
     "client_min_messages": "warning",  # A cancelled wait for a standby is a warning.
-    "statement_timeout": "0",  # The deadlines are on our side.
+    "statement_timeout": "0",  # Link has its own deadlines.
     "lock_timeout": "0",
     "idle_session_timeout": "0",
     # These end the backend of a server that froze, or whose machine is gone.
@@ -73,11 +73,14 @@ _SESSION = {
     "tcp_keepalives_interval": "5",
     "tcp_keepalives_count": "3",
     "tcp_user_timeout": "30s",
-    # A plan lasts until the next vacuum or analyze. One that was made for an empty
-    # table, or without statistics, would read or sort all rows in each statement.
+    # A cached plan lasts until the next vacuum or analyze. One that was made for an
+    # empty table, or without statistics, would read or sort all rows in each statement.
+    # So only index scans are allowed.
     "enable_seqscan": "off",
     "enable_bitmapscan": "off",
-    "jit": "off",  # A scan that cannot be avoided now looks costly enough to compile.
+    # With enable_seqscan off, a scan that cannot be avoided gets a huge cost estimate,
+    # which would trigger JIT compilation.
+    "jit": "off",
 }
 _VERSION_MIN = 15
 _SYNCHRONOUS_COMMIT = "synchronous_commit"
@@ -99,13 +102,16 @@ _POOLER = (
     " own, {allow}. In transaction mode it can lose acknowledged jobs: give the address"
     " of the server behind it"
 )
-# Between attempts to connect. The primary must be back well within a lease of its
-# standby, or an outage would end in a failover.
+# The longest pause between attempts to connect. After an outage the primary must
+# reconnect before a standby has waited out its lease, or there would be a failover.
 _PAUSE_MAX_S = 0.5
 _LOGIN_PAUSE_MAX_S = 2.0  # Providers block clients with many failed logins.
-_EXTRA_TRIES_MAX = 30  # Beyond one for each host: for more addresses, or a slow lookup.
+# Each host gets one attempt to connect. This many more are allowed if a name has
+# further addresses, or its lookup was slow.
+_EXTRA_TRIES_MAX = 30
 _SETTINGS = "select name, current_setting(name) from unnest($1::text[]) as name"
-# Host, port and database, if no password can be mixed into them.
+# Extracts host, port and database from a URL. It does not match if a part of the
+# password could be among them.
 _PLACE = re.compile(r"[^:]+://(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?")
 # Splits a URL around its list of hosts.
 _HOSTS = re.compile(r"([^:]+://(?:[^@/?#]*@)?)([^@/?#]*)(.*)", re.DOTALL)
@@ -138,11 +144,13 @@ class Address:
         found = _HOSTS.fullmatch(url)
         before, hosts, after = found.groups() if found else (url, "", "")
         self._parts = before, hosts.split(","), after
+
         self._allowed = allowed
         self.has_proxy = _PROXY in allowed
         self.backoff = Backoff()
         self._has_worked = False
         self._unsafe = {n: row for n, row in _UNSAFE.items() if n not in allowed}
+
         # The URL may hold a password, also among its parameters.
         self.shown = "PostgreSQL"
         if found := _PLACE.fullmatch(url):
@@ -172,11 +180,12 @@ class Address:
         settings = {**_SESSION, "search_path": self.schema, **settings}
         if _SYNCHRONOUS_COMMIT not in self._allowed:
             settings[_SYNCHRONOUS_COMMIT] = "on"
+
         self.backoff.begin_attempt()
         try:
             with Attempts() as attempts:
                 connection = await self._connect_any(timeout_s, settings, attempts)
-        except TimeoutError:  # That was pause enough.
+        except TimeoutError:  # No backoff: the timeout was pause enough.
             raise
         except PG_ERRORS as error:
             attempts.restore_order()
@@ -184,6 +193,7 @@ class Address:
             pause_max_s = _LOGIN_PAUSE_MAX_S if is_login else _PAUSE_MAX_S
             self.backoff.note_failure(error, pause_max_s)
             raise
+
         if getattr(connection.get_settings(), "in_hot_standby", "") == "on":
             attempts.restore_order()
         self.backoff.reset()
@@ -203,8 +213,11 @@ class Address:
                 async with asyncio.timeout(min(timeout_s, url.connect_max_s)):
                     return await self._open_session(url, settings)
             except TimeoutError as error:
-                drop_tracebacks(error)  # They hold the task, which will hold the error.
-                # All hosts share the timeout, and a silent one used it up.
+                # The tracebacks hold this task, which will hold the error: a cycle.
+                drop_tracebacks(error)
+
+                # All hosts share the timeout, and a silent one used it up. So the next
+                # attempt begins with the next host.
                 hosts = [*hosts[1:], hosts[0]]
                 self._parts = before, hosts, after
                 tries -= 1
@@ -215,7 +228,9 @@ class Address:
             except OSError:  # An untrusted certificate is a ValueError too.
                 raise
             except ValueError as error:
-                if self._has_worked:  # A file is being replaced.
+                if self._has_worked:
+                    # The URL has worked before, so a file that it names is probably
+                    # being replaced. An OSError is retried.
                     raise OSError(_explain_url(error)) from None
                 msg = f"cannot use {self.shown}: {_explain_url(error)}"
                 raise StoreError(msg) from None
@@ -227,7 +242,8 @@ class Address:
         return f"the attempt to connect timed out{pool}"
 
     async def _open_session(self, url: Url, settings: dict[str, str]) -> Any:
-        """A proxy drops or refuses startup parameters, so there they are set later."""
+        """Log in and apply the settings. A proxy drops or refuses startup parameters,
+        so behind one they are applied by a statement."""
         at_startup, later = ({}, settings) if self.has_proxy else (settings, {})
         connection = await self._log_in(url, at_startup)
         try:
@@ -235,8 +251,10 @@ class Address:
                 later = {**later, "transaction_timeout": "0"}
             calls = (f"set_config('{n}', '{v}', false)" for n, v in later.items())
             statement = f"select {', '.join(calls)}"
-            # A pooler makes up the process ID. Its other clients inherit the session,
-            # so nothing may be set or prepared there.
+
+            # Detect a pooler by the process ID, which it makes up. Its other clients
+            # inherit the session, so in that case the statement must set nothing, and
+            # must not be prepared.
             if not self.has_proxy:
                 statement += f" where pg_backend_pid() = {connection.get_server_pid()}"
             if await connection.execute(statement) != "SELECT 1":
@@ -251,20 +269,22 @@ class Address:
             password = Password(self._password, "the password is from the store's URL")
         else:
             password = url.password()
+
         try:
             connecting = asyncpg.connect(
                 url.dsn,
                 password=password.text,
                 ssl=url.system_tls(),
                 server_settings=settings,
-                max_cached_statement_lifetime=0,  # An expiry leaves a reference cycle.
+                # A cached statement that expires leaves a reference cycle.
+                max_cached_statement_lifetime=0,
             )
             return await without_cycles(connecting)
         except (FileNotFoundError, PermissionError):
             url.check_tls_files()
             raise
         except asyncpg.PostgresError as error:
-            # A proxy has one error code for everything.
+            # A proxy has one error code for everything, so go by the text too.
             text = str(error).partition("\n")[0]
             is_unsupported = "unsupported startup parameter" in text.lower()
             if is_unsupported and not self.has_proxy:
@@ -280,14 +300,17 @@ class Address:
             raise
 
     async def is_durable(self, link: Link) -> bool:
-        """For after a commit that may have waited: emptying synchronous_standby_names
-        ends the wait for the standby without a warning."""
+        """Whether PostgreSQL's settings are still safe. Ask after a commit that may
+        have waited for the standby: emptying synchronous_standby_names ends that wait
+        without a warning."""
         return bool(await link.fetch(f"select 1 where {self.durable_sql}"))
 
     async def check(self, link: Link) -> int:
-        """How many copies an acknowledged write has. Raises Unsuitable."""
+        """Check PostgreSQL's version and settings, and return how many copies an
+        acknowledged write has. Raises Unsuitable."""
         names = [*_UNSAFE, "transaction_read_only", "server_version_num"]
         found: dict[str, str] = dict(await link.fetch(_SETTINGS, names))
+
         if int(found["server_version_num"]) < _VERSION_MIN * 10_000:
             why = f"is older than PostgreSQL {_VERSION_MIN}"
             raise self._refuse(why, "upgrade it")
@@ -297,6 +320,7 @@ class Address:
         for name, (value, why, remedy) in self._unsafe.items():
             if found[name] == value:
                 raise self._refuse(why, f"{remedy}, or {self._how_to_allow(name)}")
+
         return 1 + count_standbys(found[_STANDBYS])
 
     def _how_to_allow(self, name: str) -> str:
@@ -306,7 +330,8 @@ class Address:
         return advice
 
     def _pooler_refused(self) -> ConnectionRefusedError:
-        """This error ends a start, while a running server tries again."""
+        """Make the error for a pooler. It ends a first start, while a running server
+        tries again."""
         return ConnectionRefusedError(_POOLER.format(allow=self._how_to_allow(_PROXY)))
 
     def _refuse(self, why: str, remedy: str) -> Unsuitable:
@@ -326,7 +351,8 @@ def _warn_once(place: str, database: str, option: str, remedy: str) -> None:
 
 
 def _explain_url(error: ValueError) -> str:
-    """The text of an unknown error may quote a part of the password."""
+    """Describe an error in the URL. An unknown error's own text is left out, as it may
+    quote a part of the password."""
     if not isinstance(error, BadOption | asyncpg.ClientConfigurationError):
         return f"the URL of the store cannot be read; {_ESCAPES}"
     text = str(error).partition("\n")[0]

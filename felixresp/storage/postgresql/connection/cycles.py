@@ -1,7 +1,8 @@
-"""Break the reference cycles that asyncpg leaves when it connects; see gc_tuning.py.
+"""Break the reference cycles that asyncpg leaves when it connects.
 
-Its frames keep errors, whose tracebacks keep those frames. A caller cannot drop these
-tracebacks: if the next host answers, it never sees the error.
+A server freezes long-lived objects (gc_tuning.py), so it might never collect them.
+asyncpg's frames keep errors, whose tracebacks keep those frames. A caller cannot drop
+these tracebacks: if the next host answers, it never sees the error.
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ def without_cycles(work: Coroutine[Any, Any, Any]) -> Generator[Any, None, Any]:
                 yield future
             except BaseException as error:
                 thrown.append(error)
-            del future  # It may hold the error, whose traceback holds this frame.
+            # The future may hold the error, whose traceback holds this frame: a cycle.
+            del future
     except StopIteration as end:
         return end.value
     finally:

@@ -31,7 +31,8 @@ class IOThread:
             future.cancel()
             raise
         finally:
-            del future  # It holds the error, whose traceback holds this frame.
+            # The future holds the error, whose traceback holds this frame: a cycle.
+            del future
 
     def start(self, work: Coroutine[Any, Any, _T]) -> asyncio.Future[_T]:
         """Run the coroutine; the future belongs to the caller's event loop."""

@@ -13,11 +13,12 @@ class Lacking(NamedTuple):
 
     remedy: str
     harmless: tuple[str, ...] = ()
-    # Only an option for security is refused in its variable and in the service file.
+    # The keyword's environment variable. Only keywords that affect security have one
+    # here, and only they are refused in the environment and the service file too.
     variable: str = ""
 
 
-# Each with its environment variable, if that is read.
+# The keywords that take effect, each with its environment variable if that is read.
 HONOURED: Final = {
     "connect_timeout": "",
     "dbname": "PGDATABASE",

@@ -13,8 +13,9 @@ SUPERVISOR_NAME: Final = "felixresp-shards"
 GROW_NAME: Final = "felixresp-grow"
 _FORMAT_1_NAME: Final = "felixresp"  # All servers of that format share it.
 
-# How long a client may be silent in a statement: with a lock that servers wait for, and
-# without one, when it may be sending a large value.
+# How long a client of PostgreSQL may be silent within a statement: BLOCKING_S if it
+# holds a lock that servers wait for, and otherwise SENDING_S, as it may be sending a
+# large value.
 BLOCKING_S: Final = 5
 SENDING_S: Final = 300
 
@@ -53,10 +54,12 @@ _FORMAT_1_SERVER_IS_DEAD: Final = f"""
 application_name = '{_FORMAT_1_NAME}' and {_is_silent("$5")} and {_has_lock()}
 """
 
-# Takes BLOCKING_S and SENDING_S. It reads none of our tables, so no lock holds it up.
+# Its parameters are BLOCKING_S and SENDING_S. It reads none of our tables, so no lock
+# holds it up.
 TERMINATE_FROZEN: Final = f"{_TERMINATE} and {_IS_FROZEN}"
-# Takes those two, the abandoned backends' names, this server's ID, the seconds after
-# which a server is dead, and whether to judge servers of format 1.
+# Its parameters are BLOCKING_S, SENDING_S, the abandoned backends' names, this server's
+# ID, the seconds after which a server is dead, and whether to include servers of format
+# 1.
 TERMINATE_ORPHANS: Final = f"""{_TERMINATE} and (
     {_IS_FROZEN}
     or application_name = any($3::text[])

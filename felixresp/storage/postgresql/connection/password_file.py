@@ -1,4 +1,7 @@
-"""Look up a password in PostgreSQL's password file. asyncpg leaves its escapes in."""
+"""Look up a password in PostgreSQL's password file.
+
+asyncpg can do that too, but leaves the backslash escapes in the password.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ _ESCAPE = re.compile(r"\\([\\:])")
 
 class Password(NamedTuple):
     text: str
-    origin: str  # For the message if it is refused.
+    origin: str  # Where the password is from, for the message of a failed login.
 
 
 def look_up(path: Path, logins: Iterable[Sequence[str]]) -> Password:
@@ -33,11 +36,13 @@ def look_up(path: Path, logins: Iterable[Sequence[str]]) -> Password:
             lines = file.readlines(MiB)
     except OSError as error:
         return _no_password(path, f"cannot be read: {error.strerror}")
+
     rows = [
         [_ESCAPE.sub(r"\1", field) for field in found.groups()]
         for line in lines
         if (found := _LINE.fullmatch(line.strip()))
     ]
+
     for login in logins:
         for *fields, password in rows:
             pairs = zip(fields, login, strict=True)

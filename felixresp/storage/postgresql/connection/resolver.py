@@ -35,7 +35,8 @@ class _Name:
     """The lookups of one query. All event loops of a process share them."""
 
     def __init__(self, *query: Any) -> None:
-        self.silent: list[AddressInfo] = []  # In the order of their last timeouts.
+        # The addresses that have timed out, the most recent last.
+        self.silent: list[AddressInfo] = []
         self._query = query
         self._answer: Future[_Answer] | None = None  # Set while a thread looks up.
         self._starting = Lock()
@@ -78,6 +79,7 @@ class _Name:
             is_slow = took_s >= _SLOW_S
             with self._starting:
                 self._answer = latest if is_slow else None
+
             if not first.done():
                 first.set_result(latest.result())
                 if is_slow:
@@ -116,10 +118,12 @@ class Attempts:
     """
 
     def __init__(self) -> None:
-        self._last: tuple[_Name, list[AddressInfo]] | None = None  # Of this attempt.
+        # The last name that the current attempt has resolved, with its addresses.
+        self._last: tuple[_Name, list[AddressInfo]] | None = None
         self._resolved: set[_Name] = set()
-        self._untried: dict[_Name, list[AddressInfo]] = {}  # Of names with a timeout.
-        self._awaited: set[_Name] = set()  # Their lookups have outlasted an attempt.
+        # For each name with a timeout, the addresses that are yet to be tried.
+        self._untried: dict[_Name, list[AddressInfo]] = {}
+        self._awaited: set[_Name] = set()  # Names whose lookup outlasted an attempt.
         self.was_slow = False  # A lookup has taken much of this attempt's time.
 
     def __enter__(self) -> Attempts:
@@ -138,6 +142,7 @@ class Attempts:
             self._awaited.add(name)
             self.was_slow = True
             raise
+
         self._awaited.discard(name)
         self.was_slow |= waits_again or seconds() - began_s >= _SLOW_S
         self._last = name, addresses
@@ -156,6 +161,7 @@ class Attempts:
         return was_slow or any(self._untried.values())
 
     def restore_order(self) -> None:
-        """The addresses that answered are of no use, so a silent one may be better."""
+        """Forget which addresses were silent. Those that answered have refused us or
+        are read-only, so a silent one may be better."""
         for name in self._resolved:
             name.silent = []

@@ -33,12 +33,12 @@ _HOST = re.compile(r"(?:\[(.*)\]|(/.*|[^:]*)):?(.*)", re.DOTALL)
 
 
 class BadOption(ValueError):
-    """Its text says what to change, and has no password."""
+    """An option is wrong. The text says what to change, and has no password."""
 
 
 class Url:
-    """Read anew for each connection, so that its files can be replaced. All of it may
-    raise ValueError."""
+    """A parsed URL with its options. It is made anew for each connection, so that the
+    files that it names can be replaced. Any method may raise ValueError."""
 
     def __init__(self, text: str) -> None:
         self._parts = urlsplit(text)
@@ -61,7 +61,8 @@ class Url:
 
     @property
     def connect_max_s(self) -> int:
-        """libpq's 0 means for ever, but every wait here has a deadline."""
+        """The timeout for connecting. To libpq 0 means for ever; here it means the
+        default, as every wait has a deadline."""
         try:
             seconds = int(self._get("connect_timeout") or 0)
         except ValueError:
@@ -71,16 +72,16 @@ class Url:
 
     @property
     def database(self) -> str:
-        """The one in use. To asyncpg a path of only / is an empty name, for which
-        PostgreSQL takes the user's."""
+        """The database in use. To asyncpg a path of only / is an empty name, for which
+        PostgreSQL takes the user's name."""
         if self._parts.path:
             return unquote(self._parts.path[1:]) or self._user
         name = self._options.get("dbname") or self._options.get("database")
         return name or self._get("dbname") or self._user
 
     def ignored(self) -> Iterator[tuple[str, str]]:
-        """What may lead psql to another database, and how to end the warning. It stays
-        ignored, or the stores of earlier releases would not be found."""
+        """Yield each ignored option that may lead psql to another database, with its
+        remedy. Honouring them would hide the stores that earlier releases created."""
         query, service = self._query, self._service or {}
         if self._service is None:
             yield f"its service, which is not in {_service_file()}", _REMOVE
@@ -90,6 +91,7 @@ class Url:
             yield "hostaddr in the service file", _REMOVE
         elif os.environ.get("PGHOSTADDR"):
             yield "PGHOSTADDR", "unset it"
+
         yield from self._overridden()
 
     def _overridden(self) -> Iterator[tuple[str, str]]:
@@ -105,9 +107,11 @@ class Url:
             lacks_port = "port" not in query and not re.search(r":\d+(,|$)", hosts)
             if lacks_port and _differs(service.get("port"), used["port"]):
                 yield "port in the service file", "write the port in use after the host"
+
         for name, value in used.items():
             if _differs(query.get(name), value):
                 yield f"{name} after the URL's ?", _REMOVE
+
         if not (parts.path[1:] or query.keys() & _DATABASE):
             name = service.get("dbname") or service.get("database", "")
             if _differs(name or self._get("dbname"), self.database):
@@ -126,7 +130,8 @@ class Url:
         return password_file.look_up(path, self._logins())
 
     def system_tls(self) -> ssl.SSLContext | None:
-        """The context for sslrootcert=system, which asyncpg takes for a file."""
+        """The context for sslrootcert=system, which asyncpg would take for a file
+        name."""
         mode = self._get("sslmode") or "verify-full"
         is_system = self._get("sslrootcert") == "system"
         if not is_system or mode in ("disable", "allow", "prefer"):
@@ -134,6 +139,7 @@ class Url:
         if mode != "verify-full":  # Anybody can get a certificate for some other name.
             msg = "sslrootcert=system needs sslmode=verify-full"
             raise BadOption(msg)
+
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_default_certs()
         context.set_alpn_protocols(["postgresql"])
@@ -143,6 +149,7 @@ class Url:
         if certificate := self._tls_file("sslcert"):
             key = self._tls_file("sslkey")
             context.load_cert_chain(certificate, key, self._get("sslpassword"))
+
         if oldest := self._tls_version("ssl_min_protocol_version"):
             context.minimum_version = oldest
         if newest := self._tls_version("ssl_max_protocol_version"):
@@ -150,7 +157,8 @@ class Url:
         return context
 
     def check_tls_files(self) -> None:
-        """Name a file that cannot be read, which the errors of OpenSSL do not."""
+        """Raise BadOption for a TLS file that cannot be read. OpenSSL's own errors do
+        not name the file."""
         for name in _TLS_FILES:
             path = self._get(name)
             if path not in ("", "system") and not os.access(path, os.R_OK):
@@ -205,7 +213,8 @@ def _refuse_lacking(options: Mapping[str, str], source: str) -> None:
 
 
 def _differs(given: str | None, used: str) -> bool:
-    """Either may be a list, in which one port can stand for those of all hosts."""
+    """Whether an option is given and differs from the value in use. Either may be a
+    list, in which one port can stand for those of all hosts."""
     return set((given or used).split(",")) != set(used.split(","))
 
 
@@ -218,13 +227,14 @@ def _read_service(service: str) -> dict[str, str] | None:
     services = configparser.ConfigParser(interpolation=None)
     try:
         services.read(path, encoding="utf-8-sig")
-    except configparser.Error:  # Its text may quote a password.
+    except configparser.Error:  # The error's text may quote a password.
         msg = f"{path} must have each [SERVICE] once, and each NAME=VALUE once below it"
         raise BadOption(msg) from None
+
     if not services.has_section(service):
         return None
     options = services.items(service)
-    # asyncpg, which used to read this file, needs a % doubled.
+    # Earlier releases let asyncpg read this file, which needs each % doubled.
     return {name: value.replace("%%", "%") for name, value in options if value}
 
 

@@ -2,8 +2,9 @@
 
 A physical copy has the original's system identifier, and so has a promoted standby. But
 the standby is reached by the same URL, has every commit, and the nodes follow it. So
-the shard's processes keep noting their use: the time in the map, and then in the
-shard's schema that time, the map's URL and the running server that has the map.
+the shard's processes keep noting their use. They write the time into the map. Then they
+write a *note* into the shard's schema: that time, the map's URL, and which running
+PostgreSQL has the map.
 """
 
 from __future__ import annotations
@@ -20,11 +21,14 @@ from felixresp.storage.postgresql.connection.link import Link, Links
 
 _NOTE_S: Final = 5.0
 _POLL_S: Final = 0.05
-_AWAIT_S: Final = 60.0  # PostgreSQL's clock may have been set back.
+# Limits the wait for other nodes, in case PostgreSQL's clock was set back.
+_AWAIT_S: Final = 60.0
 _SILENCE_S: Final = 2.0
-_BEHIND_S: Final = 1.0  # A node renews its row in the map five times a second.
+# A live node's row in the map is at most this much older than its processes'
+# heartbeats, since it is renewed five times a second.
+_BEHIND_S: Final = 1.0
 _RECONNECT_S: Final = 2.0
-_URL_BYTES: Final = 1000  # Two of them are a primary key.
+_URL_BYTES: Final = 1000  # URLs are cut, so that two fit into a primary key.
 _TIME_BYTES: Final = 8  # Big-endian, so times compare as bytes.
 
 _SERVER: Final = """convert_to((
@@ -49,7 +53,8 @@ select {_SERVER}, (
 _MACHINES: Final = """
 select host, port + $1, extract(epoch from now() - seen)::float from felixresp.machine
 """
-# Notes under another URL of the shard came with a copy of its PostgreSQL.
+# Reads only the notes under the shard's present URL. Any others were copied here
+# together with the shard's PostgreSQL.
 _NOTES: Final = """
 select substring(key from length($1::bytea) + 1), value from {}.record
 where partition = -3 and part = 'used' and position($1 in key) = 1
@@ -66,10 +71,10 @@ select 1 from machine where seen > now() - interval '3 s' and seen = any($1)
 class MapUse(NamedTuple):
     """What a map knows of a shard's use."""
 
-    address: Address  # The map's.
+    address: Address  # The map's address.
     shard: int
     server: bytes  # Changes when PostgreSQL restarts or fails over.
-    time: bytes  # Of the last note; empty without one.
+    time: bytes  # When the use was last noted; empty if never.
 
 
 async def read_use(map_link: Link, shard: int) -> MapUse:
@@ -85,6 +90,7 @@ async def sign_of_copy(link: Link, schema: str, use: MapUse) -> str:
         await link.fetch(_NOTES.format(schema), _url(link.address))
     )
     time = max(notes.values(), default=b"")[:_TIME_BYTES]
+
     if time + use.server in notes.values():
         return ""
     if notes and _url(use.address) not in notes:
@@ -101,7 +107,8 @@ async def sign_of_copy(link: Link, schema: str, use: MapUse) -> str:
 
 
 async def _stranger(link: Link, schema: str, use: MapUse) -> str:
-    """The address of one of the shard's processes, if none has a node in the map."""
+    """Return the address of one of the shard's live processes, if none of them belongs
+    to a node that is alive in this map; otherwise an empty string."""
     with Links(use.address).temporary(_SILENCE_S) as map_link:
         rows = await map_link.fetch(_MACHINES, use.shard)
     nodes = {(host, port): silent_s for host, port, silent_s in rows}
@@ -115,8 +122,10 @@ async def _stranger(link: Link, schema: str, use: MapUse) -> str:
 
 
 async def note_use(map_address: Address, address: Address) -> None:
-    """``address`` is the shard's. Raises one of PG_ERRORS."""
-    # Whatever --store-allow says, the map must not lose a time that the shard has.
+    """Record in both databases that the shard at ``address`` is used with this map.
+    Raises one of PG_ERRORS."""
+    # The map is written first, and synchronously whatever --store-allow says. If it
+    # lacked a time that the shard has, it would be refused as a copy.
     map_link = Link(Links(map_address), _SILENCE_S, synchronous_commit="on")
     try:
         ((note,),) = await map_link.fetch(_NOTE_IN_MAP, address.shard)
@@ -136,8 +145,9 @@ async def keep_noting_use(map_address: Address, address: Address) -> None:
 async def await_other_nodes(
     map_link: Link, renew: Callable[[], Awaitable[object]]
 ) -> None:
-    """Wait until each other node has renewed its row, or counts as dead: in a fresh
-    copy it is the original's node. Raises one of PG_ERRORS."""
+    """Wait until each other node has renewed its row, or counts as dead. In a fresh
+    copy of the map, the original's nodes look alive at first. Raises one of PG_ERRORS.
+    """
     ((seen,),) = await map_link.fetch("select array(select seen from machine)")
     await renew()
     give_up_s = boot_seconds() + _AWAIT_S

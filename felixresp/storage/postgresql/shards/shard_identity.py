@@ -1,8 +1,8 @@
 """Which store, shard and slots a shard's schema holds.
 
 The store is known by its secret. The rest is in rows of ``record`` outside partition 0:
-they go wherever the data goes, and release 0.3.0 overlooks them. Its schemas have none
-until a newer server is their primary. map_copies.py keeps more such rows.
+they go wherever the data goes, and release 0.3.0 overlooks them. A schema that 0.3.0
+made has none until a newer server is its primary. map_copies.py keeps more such rows.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ from felixresp.storage.postgresql.shards.map_copies import (
     sign_of_copy,
 )
 
-_SAMPLE: Final = 32  # Keys of each database.
+_SAMPLE: Final = 32  # How many keys of each database check_keys() looks at.
 _TABLES: Final = ["cluster", "partition", "node", "frame", "record", "setting"]
-# asyncpg knows text[]; it would look name[] up, which delays a takeover.
+# The parameter is a text[], a type that asyncpg knows. It would have to look up name[],
+# which delays a takeover.
 _PRESENT: Final = """
 select count(*) from pg_class c join pg_namespace n on n.oid = relnamespace
 where nspname = $1 and relname = any($2::text[]::name[])
@@ -42,7 +43,8 @@ _WRITE: Final = """
 insert into {0}.record values (-3, $1, '', $2)
 on conflict (partition, part, key) do update set value = excluded.value
 """
-# Both numbers survive a failover of PostgreSQL, but not a dump.
+# A database is identified by its OID and the system identifier. Both survive a failover
+# of PostgreSQL, but not a dump and restore.
 _DATABASE: Final = """
 select oid::text, has_function_privilege('pg_control_system()', 'execute')
 from pg_database where datname = current_database()
@@ -56,21 +58,24 @@ class ExpectedShard(NamedTuple):
     shard: int
     secret: str
     slots: range | None  # None while a split is making the shard.
-    epoch: int  # Of its last primary.
-    database: str  # The map's, if the shard is in another one.
-    pruned: int  # As in its last Report.
-    use: MapUse | None  # If the shard is in another database.
+    epoch: int  # The epoch of its last primary.
+    # Identifies the map's database; empty unless the shard is in another.
+    database: str
+    pruned: int  # Its number of slots when it last reported having no other keys, or 0.
+    use: MapUse | None  # None unless the shard is in another database.
 
 
 class StoredIdentity(NamedTuple):
     """What a schema says of itself."""
 
     slots: range | None  # None if it has no identity yet.
-    databases: bytes  # The map's and its own, if they differ and are yet to be noted.
+    # Identifies the map's database and the schema's own. Empty if the shard is in the
+    # map's database, or has recorded the two already.
+    databases: bytes
 
 
 async def read_expected(map_link: Link, shard: int) -> ExpectedShard:
-    """Raises one of PG_ERRORS."""
+    """Read what the map says of a shard. Raises one of PG_ERRORS."""
     rows = await map_link.fetch(_EXPECTED, shard)
     for secret, first, last, epoch, is_away, pruned in rows:
         slots = None if first is None else range(first, last + 1)
@@ -86,13 +91,18 @@ async def read_expected(map_link: Link, shard: int) -> ExpectedShard:
 async def check_schema(
     link: Link, expected: ExpectedShard, *, joined: bool = False
 ) -> StoredIdentity:
-    """Raises Misplaced, or one of PG_ERRORS. ``expected`` must be read first. A process
-    that has ``joined`` the shard follows its map through any failover."""
+    """Check that the schema is the ``expected`` shard's, and return its identity.
+
+    Raises Misplaced, or one of PG_ERRORS. ``expected`` must be read first. A process
+    that has already ``joined`` the shard looks for fewer signs of a copied map, so that
+    it follows its map through any failover.
+    """
     schema = schema_of(expected.shard)
     where = f"the schema {schema} in {link.address.shown}"
     ((present,),) = await link.fetch(_PRESENT, schema, _TABLES)
     rows = await link.fetch(_FOUND.format(schema)) if present == len(_TABLES) else []
     secret, epoch, identity, noted = rows[0] if rows else [None] * 4
+
     if secret is None or epoch is None:
         msg = (
             f"{where} is missing or empty, or this role may not read it; check that"
@@ -105,11 +115,15 @@ async def check_schema(
     slots = _check_slots(where, identity, epoch, expected) if identity else None
     if expected.use is None:
         return StoredIdentity(slots, b"")
+
+    # The shard is in another database than the map, so the map may be a copy.
     map_db, own = expected.database.encode(), (await _database(link)).encode()
     noted_map_db, _, noted_own = (noted or b"").partition(b" ")
     if noted_own == own and noted_map_db != map_db:
         raise _copy_refused(where, "is used with the map in another database", schema)
-    is_dump = noted and noted_own != own  # Its notes are about the original.
+    # A schema that was restored from a dump has the original's notes, which say nothing
+    # about this map.
+    is_dump = noted and noted_own != own
     if not (joined or is_dump) and (
         sign := await sign_of_copy(link, schema, expected.use)
     ):
@@ -137,11 +151,15 @@ def _check_slots(
             f" and put that of shard {expected.shard} here"
         )
         raise Misplaced(msg)
+
     if mapped is None or mapped == found:
         return found
     is_narrowed = mapped[0] in found and mapped[-1] in found
-    if is_narrowed and epoch >= expected.epoch:  # No primary has had newer data.
+    # A split has narrowed the slots in the map. The schema is still current if no
+    # primary has had a later epoch than it has.
+    if is_narrowed and epoch >= expected.epoch:
         return found
+
     msg = (
         f"{where} has the slots {first}-{last}, and the map gives it"
         f" {mapped[0]}-{mapped[-1]}: the {'schema' if is_narrowed else 'map'} is from"
@@ -168,7 +186,7 @@ def check_keys(keyspace: Keyspace, expected: ExpectedShard, place: str) -> None:
 
 
 async def write_identity(link: Link, shard: Shard, databases: bytes = b"") -> None:
-    """Raises one of PG_ERRORS."""
+    """Record the shard's number and slots in its schema. Raises one of PG_ERRORS."""
     statement = _WRITE.format(schema_of(shard.id))
     await link.execute(statement, "shard", b"%d %d %d" % shard[:3])
     if databases:

@@ -15,7 +15,8 @@ _IS_USABLE: Final = """
 select bool_and(has_table_privilege(to_regclass('unreachable'), privilege))
 from unnest('{select,insert,update,delete}'::text[]) as privilege
 """
-# Not during a restore, which creates the primary keys last.
+# The table is not created during a restore. A restore creates the primary keys last, so
+# report_pkey shows its end.
 _MAY_CREATE: Final = """
 select 1 where to_regclass('unreachable') is null
     and to_regclass('report_pkey') is not null
@@ -35,7 +36,8 @@ _REPORT: Final = """
 insert into unreachable values ($1, $2, $3, $4, now(), now())
 on conflict (host, port, peer_host, peer_port) do update set seen = now()
 """
-# None counts until the other nodes have had time to report the same fault.
+# No report counts until one has been repeated for 3 s. By then the other nodes have had
+# time to report the same fault.
 _READ: Final = """
 with fresh as (select * from unreachable where seen >= now() - interval '3 s')
 select host, port, peer_host, peer_port from fresh
@@ -46,7 +48,8 @@ where exists(select from fresh where since < seen - interval '3 s')
 async def report_unreachable(
     link: Link, here: Machine, peers: Sequence[Machine]
 ) -> None:
-    """A report expires unless it is repeated. A role without the rights makes none."""
+    """Record that the peers do not answer this node. A report expires unless it is
+    repeated. A role without the rights makes none."""
     if await link.fetch(_MAY_CREATE):
         await link.execute(_CREATE)
     if await _is_usable(link):

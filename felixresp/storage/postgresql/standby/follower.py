@@ -25,21 +25,24 @@ from felixresp.system.out_of_memory import describe_error
 _LOG = logging.getLogger(__name__)
 _POLL_S: Final = 0.1
 _LAG_S: Final = 1.0  # A standby that is further behind is not ready.
-_PAUSE_S: Final = 1.0  # At least, between two loads.
-# Frames that a stored checkpoint covers, and that take longer, will never be written.
+_PAUSE_S: Final = 1.0  # The least time between two loads.
+# A stored checkpoint may cover frames that are not written yet. If they are still
+# missing after this long, they will never come.
 _FRAMES_S: Final = 3.0
-_LAST_ROUNDS: Final = 3  # Each may find that a connection was lost.
+# Tries to catch up after a takeover. Each may fail on a connection that was lost.
+_LAST_ROUNDS: Final = 3
 
 
 class Follower:
-    """Starts at once. After any error it loads again; a takeover reports damage."""
+    """Follows the primary in a thread, which starts at once. After any error it loads
+    the data again; only a takeover reports damage."""
 
     def __init__(self, links: Links, io: IOThread, settings: Settings) -> None:
         self._snapshots = Snapshot(links, io), Snapshot(links, io)
         self._settings, self._initial_values = settings, _setting_values(settings)
         self._clock = SystemClock()  # Its wall time is what a takeover starts from.
         self._following: Following | None = None
-        self._current_s = -inf  # Memory has all that was committed by then.
+        self._current_s = -inf  # The keyspace has all that was committed by this time.
         self._load_s = 0.0
         self._hurry = self._taking_over = False
         self._stopping = Event()
@@ -47,7 +50,8 @@ class Follower:
         self._thread.start()
 
     def progress(self, *, hurry: bool) -> Progress:
-        """With ``hurry`` a failover is near, so a load is not put off."""
+        """Return how far this standby is. ``hurry`` says that a failover is near, which
+        ends the pause before the next load."""
         self._hurry, following = hurry, self._following
         if following is None:
             return Progress()
@@ -57,11 +61,13 @@ class Follower:
         self._stopping.set()
 
     def finish(self, table: Records, last: int) -> Recovery | None:
-        """After the takeover: the recovery up to frame ``last``, to go on with
-        ``table``; None if the data must be loaded again."""
+        """Stop following after the takeover, and catch up to frame ``last``. Returns
+        the recovery, which now reads from ``table``, or None if the data must be loaded
+        again."""
         self._taking_over = True
         self.stop()
         self._thread.join()
+
         following, self._following = self._following, None
         try:
             if following is not None:
@@ -76,8 +82,11 @@ class Follower:
             _log_reload(error)
         finally:
             self._close_snapshots()
+
         del following
-        gc.unfreeze()  # A keyspace has cycles, and the load would freeze them again.
+        # Free the old keyspace now. It has reference cycles, and the next load would
+        # freeze them, so that they are never collected.
+        gc.unfreeze()
         gc.collect()
         return None
 
@@ -96,6 +105,7 @@ class Follower:
             else:
                 break
             self._free_and_wait()
+
         if not self._taking_over:
             with suppress(RuntimeError):  # The I/O thread may have ended.
                 self._close_snapshots()
@@ -107,6 +117,7 @@ class Follower:
         following = self._following = Following(*self._snapshots, keyspace)
         complete_s = boot_seconds()
         self._load_s = complete_s - began_s
+
         while not self._stopping.is_set():
             began_s, keyspace.now_ms = boot_seconds(), self._clock.wall_ms()
             if following.catch_up():
@@ -120,7 +131,7 @@ class Follower:
             self._stopping.wait(began_s + _POLL_S - boot_seconds())
 
     def _tidy(self, keyspace: Keyspace) -> None:
-        """What the timers do on a primary."""
+        """Free memory, as the timers do on a primary."""
         ledger = keyspace.ledger
         keyspace.take()
         while ledger.maintenance.trash and not self._stopping.is_set():
@@ -128,7 +139,8 @@ class Follower:
         ledger.cache.shrink(self._settings.cache_max_bytes)
 
     def _free_and_wait(self) -> None:
-        """Free the keyspace, and wait: loading may take half of the time at most."""
+        """Free the keyspace, and wait as long as the last load took, so that loading
+        takes at most half of the time."""
         gc.unfreeze()
         if not self._stopping.is_set():
             gc.collect()

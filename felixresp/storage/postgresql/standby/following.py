@@ -2,14 +2,17 @@
 
 After a takeover the keyspace must fit the stored checkpoint, as after a fresh load:
 later checkpoints write only what is dirty, and evicted payloads are read from it. So
-where the primary began a checkpoint, the standby takes one too, which writes nothing.
-When the primary's is stored, the standby's counts as stored; otherwise as failed.
+where the primary began a checkpoint, the standby takes one too, which writes nothing: a
+*shadow*. When the primary's is stored, the shadow counts as stored; otherwise as
+failed.
 
-Payloads are read in the snapshot of the last checkpoint that memory fits, because the
-next one may replace or delete them. Each round begins another snapshot for new frames.
+Payloads are read in the *base* snapshot, that of the last checkpoint that memory fits,
+because the next one may replace or delete them. Each round begins another snapshot for
+new frames.
 
-A frame may be visible before it is replicated. So each round checks that the last frame
-is still there, and nothing is served before the takeover, a synchronous commit.
+A frame may be visible before PostgreSQL has replicated it. So each round checks that
+the last frame is still there, and nothing is served before the takeover, which is a
+synchronous commit.
 """
 
 from __future__ import annotations
@@ -30,12 +33,14 @@ class Diverged(StoreError):
 
 
 class Following(Recovery):
-    """Loads the last checkpoint. After a StoreError it is of no further use."""
+    """Loads the last checkpoint, and then follows the primary's frames. After a
+    StoreError it is of no further use."""
 
     def __init__(self, base: Snapshot, spare: Snapshot, keyspace: Keyspace) -> None:
         self._base, self._spare = base, spare
         self._head = base.begin(0)
-        self._last_frame: tuple[str, bytes] | None = None  # As in Head.
+        # The writing transaction and the checksum of the last frame that was replayed.
+        self._last_frame: tuple[str, bytes] | None = None
         self._shadow: Shadow | None = None
         self._shadow_seq = self._shadow_bytes = 0
         keyspace.ledger.maintenance.is_standby = True
@@ -57,19 +62,26 @@ class Following(Recovery):
         try:
             head = fresh.begin(self.last_seq)
         except NoAnswer:
-            self._base.close()  # Its locks may be what keeps the other one waiting.
+            # A restore may be waiting for the base's locks, and the new snapshot behind
+            # that restore.
+            self._base.close()
             return False
         self._check_history(head)
         self._head = head
+
+        # First replay the frames before the stored checkpoint. They may need payloads
+        # that only the old base still has, so it must stay until then.
         if not self._replay_from(fresh, head.state.position.seq) or self.awaits_frames:
             fresh.end()
             return False
+
         self._base, self._spare, self._table = fresh, self._base, fresh
         if head.state.position != self._state.position:
             self._adopt_checkpoint()
         self._state = head.state
         self.keyspace.ledger.know_number(head.state.next_number - 1)
         self._spare.end()
+
         return self._replay_from(fresh, None)
 
     def take_over(self, table: Records, last: int) -> bool:
@@ -79,6 +91,7 @@ class Following(Recovery):
             return False
         if (table.read_state() or NO_CHECKPOINT) != self._state:
             return False
+
         self._discard_shadow()
         self._base.end()
         self._table = table
@@ -86,10 +99,12 @@ class Following(Recovery):
         return True
 
     def restart_count(self) -> None:
-        """The ready line reports the changes that are replayed from here on."""
+        """Reset the count of replayed changes, which the server logs when it is
+        ready."""
         self._replay.changes = 0
 
     def _check_history(self, head: Head) -> None:
+        """Raise Diverged unless the new snapshot continues what was replayed so far."""
         before = self._head
         if head.frame != self._last_frame and self._last_frame is not None:
             msg = f"frame {self.last_seq} is gone"
@@ -97,6 +112,8 @@ class Following(Recovery):
         if head.filler != before.filler:
             msg = "felixresp restore or move has filled the store"
             raise Diverged(msg)
+
+        # The same state from the same transaction: there is no new checkpoint.
         if head[1:3] == before[1:3]:
             return
         seq, seq_before = head.state.position.seq, before.state.position.seq
@@ -120,6 +137,7 @@ class Following(Recovery):
                 return False
             if not frames:
                 break
+
             for number, frame, writer in frames:
                 if self._seq == stop:
                     break
@@ -138,17 +156,23 @@ class Following(Recovery):
         return shadow
 
     def _discard_shadow(self) -> None:
+        """Treat the shadow checkpoint, if any, as failed: its values become dirty
+        again."""
         if self._shadow is not None:
             self.dropped = self._shadow.give_back()
             self._shadow = self._replay.applied = None
 
     def _adopt_checkpoint(self) -> None:
+        """Treat the shadow checkpoint as stored, now that the primary's is."""
         seq, shadow = self._head.state.position.seq, self._shadow
         if shadow is None or self._shadow_seq != seq:
-            if self._seq != seq:  # The frames of earlier releases have no marks.
+            # Earlier releases do not mark the frame where a checkpoint begins. Without
+            # a mark, a shadow can be taken only if replay is exactly there.
+            if self._seq != seq:
                 msg = f"frame {seq} did not announce a checkpoint"
                 raise Diverged(msg)
             shadow = self._begin_shadow()
+
         self._shadow = self._replay.applied = None
         self.replayed_bytes -= self._shadow_bytes
         try:

@@ -19,9 +19,9 @@ from felixresp.storage.postgresql.connection.link import Link
 
 # Fields: seen ms, active ms, group and consumer.
 _POLL: Final = Struct("<qqQQ")
-_RETRY_S: Final = 0.2  # Clients wait meanwhile.
+_RETRY_S: Final = 0.2  # How long the write is retried. Clients wait meanwhile.
 _ROWS: Final = "record where partition = -4 and part = 'polls'"
-# The key is the epoch that may use the row, so that it never meets other data.
+# The key is the next primary's epoch, so that no later one applies outdated times.
 _WRITE: Final = f"""
 with earlier as (delete from {_ROWS} and key <> int8send($1))
 insert into record values (-4, 'polls', int8send($1), $2)
@@ -43,7 +43,8 @@ async def leave_polls(link: Link, keyspace: Keyspace, epoch: int) -> None:
 
 
 async def copy_polls(source: Link, epoch: int, clone: Link) -> None:
-    """From the primary of ``epoch`` to the clone's first. Raises one of PG_ERRORS."""
+    """Copy the polls that the primary of ``epoch`` left, for the clone's first primary.
+    Raises one of PG_ERRORS."""
     for (data,) in await source.fetch(_READ, epoch + 1):
         await clone.execute(_WRITE, 1, data, size=len(data))
 

@@ -17,7 +17,8 @@ _SILENCE_S: Final = 1.0
 _SESSION: Final = {
     # A snapshot is idle while frames are replayed from the next one.
     "idle_in_transaction_session_timeout": "60s",
-    # A restore may be waiting for the previous snapshot's locks, and commits behind it.
+    # Do not wait long for a lock. A restore may be waiting for this standby's other
+    # snapshot, and the primary's commits would wait behind that restore.
     "lock_timeout": "100ms",
 }
 _BEGIN: Final = "begin isolation level repeatable read read only"
@@ -44,7 +45,8 @@ class Head(NamedTuple):
 
 
 class Snapshot(Records):
-    """Once its connection has failed, every read fails until the next ``begin``."""
+    """Reads in one transaction. Once its connection has failed, every read fails until
+    the next ``begin``."""
 
     def __init__(self, links: Links, io: IOThread) -> None:
         self.place = links.address.shown
@@ -53,7 +55,8 @@ class Snapshot(Records):
         self._open = False
 
     def begin(self, seq: int) -> Head:
-        """End the transaction, if any, and begin one. ``seq`` is the head's frame."""
+        """End the transaction, if any, and begin one. The Head describes frame
+        ``seq``."""
 
         async def begin() -> list[Any]:
             self._link.drop_if_outdated()
@@ -65,6 +68,7 @@ class Snapshot(Records):
             (row,) = self._io.call(begin())
         except PG_ERRORS as error:
             raise self._no_answer(error) from error
+
         self._open = True
         source, state_writer, data, writer, checksum, filler = row
         state = self._state([(STATE, data)] if data else []) or NO_CHECKPOINT
@@ -72,9 +76,11 @@ class Snapshot(Records):
 
     def end(self) -> None:
         if self._open:
-            with suppress(NoAnswer):  # Then the connection is closed.
+            # A failure closes the connection, which ends the transaction too.
+            with suppress(NoAnswer):
                 self._fetch("rollback")
-                # Not earlier: a slow statement needs its longer deadline the next time.
+                # Reset the deadline only now, not after each statement: one that timed
+                # out needs its longer deadline in the next snapshot.
                 self._link.succeeded()
             self._open = False
 
