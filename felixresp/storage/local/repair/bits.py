@@ -18,7 +18,8 @@ _BACK = {step >> 24: step << 8 ^ byte for byte, step in enumerate(_STEPS)}
 
 
 def unwind(syndrome: int, count: int) -> int:
-    """Return the error that causes the syndrome from ``count`` bytes before the end."""
+    """Run the crc32 backwards over ``count`` bytes: return the error that, so far
+    before the end, would cause this syndrome."""
     for _ in range(count):
         syndrome = syndrome << 8 ^ _BACK[syndrome >> 24]
     return syndrome
@@ -35,7 +36,8 @@ def find_flip(syndrome: int, length: int) -> tuple[int, int] | None:
 
 
 def corrected(key: bytes, data: bytes) -> tuple[bytes, bytes] | None:
-    """Return a record with its one flipped bit restored; None if there is no such."""
+    """Return a record's key and data with one flipped bit restored; None if no single
+    bit explains the wrong checksum."""
     flip = find_flip(crc32(data, crc32(key)) ^ CRC_RESIDUE, len(key) + len(data))
     if flip is None:
         return None

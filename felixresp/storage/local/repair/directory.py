@@ -49,10 +49,12 @@ class Repair:
         return f"{DAMAGED}: {path.relative_to(self._directory)}, which is written again"
 
     def install(self) -> list[Path]:
-        """Return the folders in which the damaged files are kept. Raises OSError."""
+        """Install the repair, and return the folders in which the damaged files are
+        kept. Raises OSError."""
         kept = [each.install() for each in self._folders]
         for path, text in self._rewrites.items():
             old = [path] if path.exists() else []
+            # Keep the old file before it is replaced, or it would be lost.
             kept.append(files.keep_aside(path.parent, old, self._describe(path) + "\n"))
             files.write_file(path, text.encode(), path if old else path.parent)
         return kept
@@ -67,11 +69,13 @@ def prepared(directory: Path, progress: Progress = lambda _: None) -> Iterator[R
     if not any(has(directory) for has in (has_data, has_map, used_folders, was_used)):
         msg = f"{directory} has no data of felixresp; name the server's --dir"
         raise StoreError(msg)
+
     with ExitStack() as stack:
         stack.enter_context(_locked(directory))
         layout = find_layout(directory)
         for folder in set(layout.folders.values()) - {directory}:
             stack.enter_context(_locked(folder))
+
         repairs = [
             FolderRepair(path, shard, progress)
             for shard, path in layout.folders.items()
@@ -94,7 +98,9 @@ def _prepare(repair: FolderRepair) -> None:
     except WriteFailed as failure:
         msg = f"{failure}; free some space and try again"
         raise StoreError(msg) from None
-    except LaterRelease as later:  # It may name the copy, which is gone by then.
+    except LaterRelease as later:
+        # Name the folder. The error may name the scratch copy, which is about to be
+        # deleted.
         raise LaterRelease(str(repair.folder), later.unknown) from later
     except UnknownChange as unknown:
         raise LaterRelease(str(repair.folder), str(unknown)) from unknown
@@ -114,6 +120,7 @@ def _locked(folder: Path) -> Iterator[None]:
     """Hold the server's lock, and leave its file as it was."""
     path = folder / "lock"
     before = path.read_bytes() if path.exists() else None
+
     try:
         lock = Lock(folder, Disk())
     except Locked:
@@ -124,6 +131,7 @@ def _locked(folder: Path) -> Iterator[None]:
         why = str(error).partition("; ")[0]
         msg = f"{why}; run as the server's user or as root, or repair a copy"
         raise StoreError(msg) from None
+
     try:
         if before is None:
             with suppress(PermissionError):

@@ -1,7 +1,8 @@
-"""The files of one store's repair: room for the new ones, and their way into place.
+"""Make room for a repaired store's files, and put them in place.
 
-Renaming the new ``data.mdb`` over the old one is the repair. Until then the old store
-is unchanged, but for one more empty segment; from then on, only that segment is read.
+The repair takes effect when the new ``data.mdb`` is renamed over the old one. Until
+then the old store is unchanged, but for one more empty segment; from then on, only that
+segment is read.
 """
 
 from __future__ import annotations
@@ -53,8 +54,13 @@ def install(folder: Path, database: Path, segment: int, report: str) -> Path:
     target = database_path(folder).resolve()
     segments = [segment_path(folder, number) for number in segment_numbers(folder)]
     old = [path for path in (target, *segments) if path.exists()]
-    model = old[0] if old else folder
+    model = old[0] if old else folder  # New files get its owner and mode.
+
+    # Keep the damaged files first: the steps below replace or delete them.
     aside = keep_aside(folder, old, report)
+
+    # The new database continues in this segment, so the segment must be durable before
+    # the rename. Otherwise a crash could leave a store without its journal.
     header = encode_segment(segment, secrets.token_bytes(_SALT_BYTES))
     write_file(
         segment_path(folder, segment), header, segments[0] if segments else model
@@ -62,7 +68,11 @@ def install(folder: Path, database: Path, segment: int, report: str) -> Path:
     if not target.parent.exists():
         _make_folder(target.parent, model)
     _replace(database, target, model)
-    for path in segments:  # A server would recycle them, and so the kept ones.
+
+    # Delete the old segments only after the rename, as the old database needs them.
+    # They must go: a server would recycle them, and so overwrite the kept files, which
+    # are hard links to them.
+    for path in segments:
         path.unlink()
     sync_directory(folder)
     return aside
@@ -74,6 +84,7 @@ def keep_aside(folder: Path, paths: list[Path], report: str) -> Path:
     aside = next(path for path in names if not os.path.lexists(path))
     model = paths[0] if paths else folder
     _make_folder(aside, model)
+
     for path in paths:
         try:
             os.link(path, aside / path.name)
@@ -82,6 +93,7 @@ def keep_aside(folder: Path, paths: list[Path], report: str) -> Path:
             with path.open("rb") as old, open(copy, "xb", opener=_open_private) as new:
                 shutil.copyfileobj(old, new)
             _replace(copy, aside / path.name, path)
+
     write_file(aside / REPORT_FILE, report.encode(errors="backslashreplace"), model)
     return aside
 
@@ -96,7 +108,8 @@ def write_file(path: Path, data: bytes, model: Path) -> None:
 
 
 def take_owner(path: Path, model: Path) -> None:
-    """Raises OSError if the owner cannot be kept. The group is kept if possible."""
+    """Give a file the owner of ``model``, and its group if possible. Raises OSError if
+    the owner cannot be set."""
     wanted = model.stat()
     if path.stat().st_uid != wanted.st_uid:
         os.lchown(path, wanted.st_uid, -1)
@@ -111,6 +124,8 @@ def _open_private(path: str, flags: int) -> int:
 def _replace(new: Path, target: Path, model: Path) -> None:
     new.chmod(model.stat().st_mode & 0o666)
     take_owner(new, model)
+    # Sync before the rename, or a power cut could leave the target with partial data.
+    # The rename itself is durable only once the folder is synced.
     with new.open("rb") as file:
         fsync(file.fileno())
     new.replace(target)

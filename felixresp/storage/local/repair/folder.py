@@ -52,18 +52,20 @@ from felixresp.storage.local.store import JournalStore
 
 
 class FolderRepair:
-    """Raises StoreError, WriteFailed, OSError. The caller has the lock."""
+    """The repair of one folder, whose lock the caller holds. The methods raise
+    StoreError, WriteFailed, OSError."""
 
     def __init__(self, folder: Path, shard: Shard, progress: Progress) -> None:
         self.folder = folder
         self.report = Report()
         self.kept = ""  # What the new store has, in words.
-        self.has_foreign_keys = False  # Keys of other shards' slots.
+        self.has_foreign_keys = False  # Whether it has keys of other shards' slots.
         self._shard = shard
         self._progress = progress
         self._scratch = files.scratch_folder(folder)
         self._copy = database_path(self._scratch)
-        self._state = State(Position(1, 0, 0), 1, 0, clean=False)  # Of the new store.
+        # The new store's state record, which _build() fills in.
+        self._state = State(Position(1, 0, 0), 1, 0, clean=False)
 
     def prepare(self) -> None:
         """Fill the report, and build the new store. The old one is only read."""
@@ -73,13 +75,16 @@ class FolderRepair:
             refuse_other_layout(path, pages)
             last, before = last_commits(pages, self.report)
             refuse_foreign(self.folder, last)
+
             has_records = any(tree.entries for tree in (last.tables or {}).values())
             is_new = not (has_records or was_used(self.folder))
             if is_new and self.report.is_empty and (not pages.count or last.is_whole()):
-                return  # The first start was interrupted, and the next one goes on.
+                return  # The first start was interrupted; the next start completes it.
+
             self._build(last, before, self.report)
             if not self.report.is_lossless and self._may_go_back(last, before):
                 self._try_earlier(last, before)
+
         if self.report.is_empty:
             try:  # Whatever a start refuses, a repair must replace.
                 check_structure(path, NAMES, whole=True)
@@ -120,13 +125,19 @@ class FolderRepair:
         if report.is_lossless and self._state.position.seq >= seq:
             self.report = report
         else:
-            self._build(last, before, Report())
+            self._build(last, before, Report())  # The attempt replaced the first build.
 
     def _build(self, commit: Commit, before: Commit, report: Report) -> None:
+        """Build the new store in the scratch folder, from this commit and the
+        journal."""
         self.discard()
-        gc.collect()  # The last keyspace has cycles, and two may not fit in memory.
+        # Free the keyspace of an earlier build. It has reference cycles, and two
+        # keyspaces may not fit in memory.
+        gc.collect()
         self._scratch.mkdir(0o700)
         self._require_space(commit)
+
+        # Copy the readable records, and repair them until they can be loaded.
         with Tables(self._copy, commit.pages.size_bytes) as tables:
             salvage = Salvage(commit, tables, report, self._progress)
             if commit.pages.count:
@@ -140,19 +151,24 @@ class FolderRepair:
             highest = _highest_number(tables)
         if state is None:
             _report_lost_state(report, has_keys=highest > 0)
+
+        # Load the copy, and replay the journal over it.
         journal = Journal(self.folder, state, report)
         with closing(Dataset(self._scratch)) as data:
             data.load()
             ledger = data.keyspace.ledger
             ledger.know_number(max(highest, state.next_number - 1 if state else 0))
+
             replay = LenientReplay(
                 data, self._shard, report, overlaps=not state and highest > 0
             )
             replay.begin(salvage, parts, owners.rebuilt)
             self._replay_journal(journal, replay)
             replay.end()
+
             data.save()
             self._summarize(data.keyspace)
+
         self._state = _state_after(journal, state, ledger.next_number)
 
     def _require_space(self, commit: Commit) -> None:

@@ -17,11 +17,11 @@ from felixresp.storage.local.repair.report import name_id, name_range
 
 @dataclass(slots=True)
 class Gap:
-    after: EntryID  # 0 at the start of the stream,
-    before: EntryID  # and MAX_ID at its end.
+    after: EntryID  # The surviving ID below the gap; 0 at the start of the stream.
+    before: EntryID  # The surviving ID above the gap; MAX_ID at the end of the stream.
     first: EntryID  # The lowest and the highest ID that may be lost.
     last: EntryID
-    count: int | None = None  # If it is known.
+    count: int | None = None  # How many entries are lost, if that is known.
 
     @staticmethod
     def between(after: EntryID, before: EntryID) -> Gap:
@@ -48,7 +48,8 @@ class Gap:
 
 
 class StreamGaps:
-    """Both lists are in order. A scheduled entry goes by its ticket."""
+    """The gaps in one stream's entries and scheduled entries, each in the order of IDs.
+    A scheduled entry goes by its ticket."""
 
     def __init__(self) -> None:
         self.entries: list[Gap] = []
@@ -56,12 +57,13 @@ class StreamGaps:
         self._trimmed: EntryID = 0
 
     def open(self, after: EntryID) -> None:
-        """Commits are lost, and may have added entries."""
+        """Open a gap at the stream's end: lost commits may have added entries there."""
         if not (self.entries and self.entries[-1].is_open):
             self.entries.append(Gap.between(after, MAX_ID))
 
     def note_added(self, id_: EntryID) -> None:
-        """The journal has the entries and tickets from this one on."""
+        """End the open gaps at this ID, from which on the journal has the entries and
+        tickets."""
         for gap in (*self.entries[-2:], *self.scheduled[-1:]):
             if gap.before == MAX_ID:
                 gap.before = id_
@@ -76,7 +78,8 @@ class StreamGaps:
             _deduct(self.entries, id_, 1)
 
     def note_unscheduled(self, node: EntryID, count: int) -> bool:
-        """Return whether that node is known to be lost."""
+        """Deduct entries that left this node of the schedule from its gap. Return
+        whether the node is known to be lost."""
         return _deduct(self.scheduled, node, count)
 
     def remaining_entries(self) -> Iterator[Gap]:

@@ -39,13 +39,20 @@ def refuse_other_layout(path: Path, pages: Pages) -> None:
 
 
 def refuse_foreign(folder: Path, commit: Commit) -> None:
+    """Raise StoreError if the database is another program's, or has records in tables
+    that only a later release knows."""
     path, names = database_path(folder), _table_names(commit)
     if names > _OURS:
         empty = {name for name, t in (commit.tables or {}).items() if not t.entries}
         unknown = names - _OURS - empty
         refuse_unknown_tables(str(path), (name.decode("latin-1") for name in unknown))
+
+    # Most of the names are those of our tables.
     if len(names & _OURS) > len(names) // 2 and (len(names) > 2 or commit.tables):
         return
+
+    # If the list of tables is intact, it must be empty. If it is damaged, go by the
+    # journal's files, or accept a file of zeros.
     if commit.meta.is_valid and _has_counts(commit):
         is_ours = not names
     else:

@@ -1,5 +1,6 @@
-"""Give a record again to each value and group whose own is lost, but not its parts.
+"""Rebuild the record of each value or group that has lost it, but still has parts.
 
+Its *parts* are the records under its key in other tables, such as a stream's nodes.
 Name and settings come from an earlier version of the record, if a free page has one.
 """
 
@@ -65,14 +66,16 @@ def _record(cls: type[Value], db: int, key: bytes, body: bytes) -> bytes:
 
 
 class Owners:
-    """Mends ``values`` and ``groups``."""
+    """Repairs the tables ``values`` and ``groups``."""
 
     def __init__(self, salvage: Salvage, shard: Shard, report: Report) -> None:
-        self.rebuilt: set[bytes] = set()  # Values with such a record, or such a group.
+        # The keys of the values whose own record, or one of whose groups, was rebuilt.
+        self.rebuilt: set[bytes] = set()
         self._salvage = salvage
         self._tables = salvage.tables
         self._shard = shard
         self._report = report
+        # The database and name of each value.
         self._places: set[tuple[int, bytes]] = set()
         self._blank = Stream(Keyspace(Settings()).ledger, 0, 0, b"")
 
@@ -81,7 +84,8 @@ class Owners:
         self._repair_groups()
 
     def _ownerless(self, table: str, length: int) -> set[bytes]:
-        """Return the keys that the table has lost, and that other records lie under."""
+        """Return the keys that the table has lost, and that other records lie under.
+        Delete the records whose owner is missing, but cannot have been lost."""
         tables, lost = self._tables, set()
         for name in names_under(bytes(length)):
             for key in tables.prefixes(name, length):
@@ -90,13 +94,15 @@ class Owners:
                 if self._salvage.may_lack(table, key) or self._is_short(table):
                     lost.add(key)
                     continue
-                # Their mark as garbage is lost, or the journal creates their owner.
+
+                # The owner was dropped and its mark as garbage is lost, or the journal
+                # will create it.
                 for own in tables.under(name, key):
                     tables.delete(name, own)
         return lost
 
     def _is_short(self, table: str) -> bool:
-        """Whether only the table's count says that it lacks records."""
+        """Whether the table has fewer records than LMDB counted, but no known hole."""
         return bool(self._salvage.missing(table)) and not self._salvage.holes[table]
 
     def _is_garbage(self, key: bytes) -> bool:
@@ -107,6 +113,8 @@ class Owners:
     def _repair_values(self) -> None:
         self._drop_superseded()
         lost = self._ownerless("values", _VALUE_BYTES)
+
+        # Earlier versions of the lost records. Only a stream's body is of use later.
         earlier = {}
         for key, record in self._salvage.earlier("values"):
             if not self._is_garbage(key):
@@ -116,6 +124,7 @@ class Owners:
                     else len(record) - len(records.value_body(record))
                 )
                 earlier[key] = record[:size]
+
         for key in sorted(lost):
             self._rebuild_value(key, earlier.pop(key, b""))
         if self._salvage.missing("values") != 0:
@@ -133,22 +142,26 @@ class Owners:
                 self._report.add(
                     DROPPED, f"{describe(record)}, as far as its name is readable"
                 )
+
         for _, record in sorted(earlier.items()):
             if _place(record) not in self._places:
                 self._report.add(DROPPED, f"{describe(record)}, if it still existed")
+
         for hole in salvage.holes["values"]:
             self._report.add(DROPPED, self._describe_hole(hole))
         if (missing := salvage.missing("values") or 0) > 0 and salvage.holes["values"]:
             self._report.add(DROPPED, f"keys in all: {missing}")
 
     def _drop_superseded(self) -> None:
-        """Leave each name to the newest value. Outdated pages may have others."""
+        """Delete the values that are garbage, and the older of two values with one
+        name. Outdated pages may have brought them back."""
         tables = self._tables
         owners: dict[tuple[int, bytes], bytes] = {}
         for key in tables.under("values"):
             if self._is_garbage(key):
                 tables.delete("values", key)
                 continue
+
             record = tables.get("values", key)
             if older := owners.get(_place(record)):
                 self._report.add(
@@ -159,7 +172,8 @@ class Owners:
         self._places = set(owners)
 
     def _describe_hole(self, hole: Span) -> str:
-        """Values are numbered as they are created, so the neighbours tell when."""
+        """Describe the lost keys by their neighbours, as values are numbered in the
+        order of their creation."""
         tables = self._tables
         sides = {
             "after": tables.key_below("values", hole.low or b"\0"),
@@ -183,6 +197,7 @@ class Owners:
             body = CHUNKED_BODY.pack(CHUNKED, 0, 0, 0)
         else:
             body = deltas.BODY.pack(deltas.LOGGED, 0, 0)
+
         if earlier and _place(earlier) not in self._places:
             place = _place(earlier)
             how = "has an earlier name and settings, and no expiry"
@@ -196,6 +211,7 @@ class Owners:
             if is_value(key, hint := earlier or self._salvage.remains.get(key, b"")):
                 how += f"; it may be {describe(hint)}"
             how += RENAME_IT
+
         record = _record(cls, *place, body)
         self._tables.put("values", key, record)
         self._places.add(place)
@@ -207,6 +223,7 @@ class Owners:
             )
 
     def _guess_type(self, key: bytes) -> type[Value]:
+        """Infer a value's type from the records under its key."""
         tables = self._tables
         if any(tables.under("chunks", key)):
             return ListValue
@@ -216,6 +233,7 @@ class Owners:
             return Stream if is_node else ListValue
         if not any(tables.under("deltas", key)):
             return Stream
+
         has_scores = True
         for words in self._words_of_puts(key):
             if len(words) % 2:
@@ -236,9 +254,13 @@ class Owners:
         earlier: dict[bytes, bytes] = {}
         for key, record in self._salvage.earlier("groups"):
             if tables.get("values", key[:_VALUE_BYTES]) and not self._is_garbage(key):
-                earlier[key] = max(record, earlier.get(key, b""))  # By its head.
+                # A record begins with the group's head, so this keeps the version that
+                # has got furthest.
+                earlier[key] = max(record, earlier.get(key, b""))
+
         for key in sorted(self._ownerless("groups", _GROUP_BYTES), reverse=True):
             self._rebuild_group(key, earlier.pop(key, b""))
+
         if self._salvage.missing("groups") == 0:
             self._salvage.holes["groups"].clear()
             return
@@ -250,6 +272,7 @@ class Owners:
         others = (tables.get("groups", own) for own in tables.under("groups", stream))
         taken = {records.decode_group(self._blank, 0, other).name for other in others}
         name = earlier and records.decode_group(self._blank, 0, earlier).name
+
         if earlier and name not in taken:
             record, how = earlier, "has its earlier position and settings"
         else:
@@ -259,6 +282,7 @@ class Owners:
                 "has lost its name and settings; XGROUP CREATE the real group at the"
                 " ID 0, and then XGROUP DESTROY this one"
             )
+
         tables.put("groups", key, record)
         self.rebuilt.add(stream)
         owner = describe(tables.get("values", stream))

@@ -52,7 +52,8 @@ from felixresp.storage.local.repair.report import (
 )
 
 _NODE_TABLES = "nodes", "schedule"
-# What a hole in these tables costs: of a stream, and of the store.
+# What is lost with a hole in each of these tables, in the report's words. The first
+# tables belong to a stream, and those in _STORE_LOSSES to the whole store.
 _STREAM_LOSSES = {
     "cron": "cron schedules",
     "unique": "unique values",
@@ -69,19 +70,22 @@ _STORE_LOSSES = {
 
 
 class Parts:
-    """Mends the records under the values, all of which have their own by now."""
+    """Repairs the records under each value. Owners must have run before, so that every
+    value has its own record."""
 
     def __init__(self, salvage: Salvage, report: Report, rebuilt: set[bytes]) -> None:
         """The values in ``rebuilt`` may have outdated records of their own."""
         self.gaps = Gaps(StreamGaps)
         self.changed: set[bytes] = set()  # Values that differ from the checkpoint's.
-        self.lost_chunks: dict[int, set[int]] = {}  # Those without payload, by list.
+        # By a list's number: its chunks that have lost their payload.
+        self.lost_chunks: dict[int, set[int]] = {}
         # By stream: entries that may have been scheduled, and so never delivered.
         self.undelivered: dict[int, list[tuple[EntryID, EntryID]]] = {}
+
         self._rebuilt = rebuilt
-        self._former_tables: dict[
-            bytes, str
-        ] = {}  # The tables of outdated payloads' records.
+        # By a payload's key: the table that had its record, if that was deleted because
+        # the payload is another version of the node.
+        self._former_tables: dict[bytes, str] = {}
         self._salvage = salvage
         self._tables = salvage.tables
         self._report = report
@@ -100,11 +104,13 @@ class Parts:
                 repair = self._repair_list if cls is ListValue else self._repair_deltas
                 if (new := repair(key, body)) != body:
                     self._tables.put("values", key, record[: -len(body)] + new)
+
         for name, what in _STORE_LOSSES.items():
             if self._salvage.holes[name]:
                 self._report.add(DROPPED, what)
 
     def _note(self, kind: str, key: bytes, text: str) -> None:
+        """Report a finding about the value that owns this key, and mark it changed."""
         self.changed.add(key[:8])
         self._report.add(
             kind, f"{describe(self._tables.get('values', key[:8]))}: {text}"
@@ -122,6 +128,7 @@ class Parts:
             self._note(
                 REBUILT, prefix, f"entries {found}, with any that had been deleted"
             )
+
         if any(lost.values()) or self._has_hole(PAYLOADS, prefix):
             gaps = self.gaps[int.from_bytes(prefix, "big")]
             gaps.entries = [*self._find_gaps("nodes", prefix, lost["nodes"])]
@@ -131,6 +138,7 @@ class Parts:
                 ]
             if gaps.entries or gaps.scheduled:
                 self.changed.add(prefix)
+
         for name, what in _STREAM_LOSSES.items():
             if self._has_hole(name, prefix):
                 self._note(DROPPED, prefix, f"perhaps {what}")
@@ -155,35 +163,47 @@ class Parts:
                 yield key, schedule_codec.decode_page(key[8:], data).node
 
     def _drop_unreadable(self, name: str, prefix: bytes) -> Iterator[Node]:
-        """Delete the nodes that lack their payload. Yield what each has lost."""
+        """Delete the nodes whose payload is missing or does not fit. Yield each as a
+        node of the entries that are lost."""
         for key, node in self._nodes(name, prefix):
             payload = self._tables.get(PAYLOADS, key)
             if node_bytes(payload, node.count) == len(payload):
                 continue
+
             self._tables.delete(name, key)
             self.changed.add(prefix)
             if self._report.is_empty:
                 self._report.add(DAMAGED, "data.mdb: a node lacks its payload")
-            if other := _node_of(key, payload):  # Another version, which is adopted.
+
+            # The payload is another version of this node. _adopt_payload will give it a
+            # record, so only the entries after it are lost.
+            if other := _node_of(key, payload):
                 self._former_tables[key] = name
                 node.first, node.live = other.last + 1, node.count - other.count
             if node.live > 0:
                 yield node
 
     def _find_gaps(self, name: str, prefix: bytes, lost: list[Node]) -> Iterator[Gap]:
-        """Look between the nodes that are left. Either of a lost node's two records
-        tells of it, so only a hole in both tables hides one."""
+        """Yield the gaps between the remaining nodes of the table ``name``.
+
+        The ``lost`` nodes are known to be missing. Any other node would have left its
+        record or its payload, so it can be missing only where both tables have a hole.
+        """
         salvage, remaining = self._salvage, deque(lost)
         is_current = prefix not in salvage.outdated and prefix not in self._rebuilt
         last_id = self._stream(prefix).last_id if is_current else MAX_ID
         never_schedules = not self._may_schedule(prefix)
+
         low, after = prefix, 0
+        # A sentinel node, for the gap after the last real one.
         end = prefix + pack_id(MAX_ID), Node(MAX_ID)
         for key, node in chain(self._nodes(name, prefix), [end]):
             gap, span = Gap.between(after, node.first), Span(low, key)
             known = []
             while remaining and remaining[0].first < node.first:
                 known.append(remaining.popleft())
+
+            # Whether nodes may be missing here of which nothing is left.
             may_hide = (
                 after < last_id
                 and salvage.may_lack_between(name, span, by_orphans=True)
@@ -204,6 +224,9 @@ class Parts:
         if (node := _node_of(key, tables.get(PAYLOADS, key))) is None:
             tables.delete(PAYLOADS, key)
             return None
+
+        # Decide between the two tables, by where the record may have been lost and by
+        # the entries' due times.
         due_times = self._due_times(key[:8], node)
         if former_table := self._former_tables.pop(key, ""):
             may_be_scheduled = seems_scheduled = former_table == "schedule"
@@ -211,18 +234,23 @@ class Parts:
             may_be_scheduled = salvage.may_lack("schedule", key)
             seems_scheduled = all(due_times) or not salvage.may_lack("nodes", key)
         is_scheduled = (may_be_scheduled and seems_scheduled) or NEVER in due_times
+
         if is_scheduled or self._overlaps(key, node):
             packed = pack_due_times(due or 1 for due in due_times)
             page = schedule_codec.encode_page(node.last, node.listpack_bytes, packed)
             tables.put("schedule", key, page)
             return node
+
         tables.put("nodes", key, records.encode_node(NodeSnapshot.of(node)))
-        if may_be_scheduled and key[:8] in self._rebuilt:  # Its due field may be lost.
+        # A rebuilt stream may have lost its due field. Then these entries may have been
+        # scheduled after all, and no group has delivered them.
+        if may_be_scheduled and key[:8] in self._rebuilt:
             number = int.from_bytes(key[:8], "big")
             self.undelivered.setdefault(number, []).append((node.first, node.last))
         return node
 
     def _overlaps(self, key: bytes, node: Node) -> bool:
+        """Whether the node's IDs overlap those of a node in ``nodes``."""
         below = self._tables.key_below("nodes", key[:8] + node.last.to_bytes(16, "big"))
         if not below.startswith(key[:8]):
             return False
@@ -233,9 +261,11 @@ class Parts:
         """Return the entries' times by their due field; 0 for those due at once."""
         field = self._stream(prefix).settings.due_field
         view, due_times = View(node), []
+
         for at, id_ in enumerate(view.ids):
             entry, due_ms = view.entry(at), 0
-            if not entry:  # Only a schedule empties the entries that have left.
+            # Only in a schedule's node is an entry emptied when it leaves.
+            if not entry:
                 due_ms = NEVER
             elif field:
                 with suppress(BadDueTime):
@@ -246,8 +276,9 @@ class Parts:
         return due_times
 
     def _drop_references(self, prefix: bytes) -> None:
-        """Delete what refers to lost entries. An idempotent ID would absorb a job that
-        is added again."""
+        """Delete the masks' bits and the idempotent IDs that may refer to lost entries.
+        Such an ID would make the server skip, as a duplicate, a job that is added
+        again."""
         tables = self._tables
         for key in tables.under("masks", prefix):
             bits = records.decode_mask(key[16:], tables.get("masks", key))[1]
@@ -256,6 +287,7 @@ class Parts:
                 node = records.decode_node(key[16:], data)
                 if bits := bits & ~node.dead & (1 << node.count) - 1:
                     tables.put("masks", key, records.encode_mask(bits))
+
         for key in tables.under("iids", prefix):
             _, (_, _, id_, _) = records.decode_iid(key[8:], tables.get("iids", key))
             place = prefix + id_.to_bytes(16, "big")
@@ -266,11 +298,13 @@ class Parts:
     # --- collections; each returns the new body of the value's record
 
     def _repair_list(self, prefix: bytes, body: bytes) -> bytes:
+        """Recount the list from its chunks, and adopt the payloads without one."""
         tables = self._tables
         if not is_chunked(body):
             if not any(tables.under(PAYLOADS, prefix)):
                 return body
             body = CHUNKED_BODY.pack(CHUNKED, 0, 0, 0) + body[1:]
+
         _, stored_length, next_chunk, in_head = CHUNKED_BODY.unpack_from(body)
         ends = body[CHUNKED_BODY.size :]
         length, position = len(unpack_words(ends)), 0
@@ -281,9 +315,11 @@ class Parts:
             if not tables.get(PAYLOADS, key):
                 number = int.from_bytes(prefix, "big")
                 self.lost_chunks.setdefault(number, set()).add(chunk.first)
+
         adopted, next_chunk = self._adopt_chunks(prefix, position, next_chunk)
         if self._has_hole("chunks", prefix) and self._has_hole(PAYLOADS, prefix):
             self._note(DROPPED, prefix, "perhaps elements")
+
         length += adopted
         if stored_length and length != stored_length:
             kind = DROPPED if length < stored_length else REBUILT
@@ -294,9 +330,8 @@ class Parts:
     def _adopt_chunks(
         self, prefix: bytes, last_position: int, next_chunk: int
     ) -> tuple[int, int]:
-        """Give each of the list's payloads that lacks a record in ``chunks`` one, after
-        the last chunk. Return how many elements they have, and the new ``next_chunk``.
-        """
+        """Append a chunk to the list for each payload that has lost its record in
+        ``chunks``. Return how many elements that adds, and the new ``next_chunk``."""
         tables, adopted = self._tables, 0
         for key in tables.under(PAYLOADS, prefix):
             if not tables.get("chunks", key):
@@ -305,6 +340,7 @@ class Parts:
                 row = CHUNK_RECORD.pack(last_position + adopted, len(sizes), sum(sizes))
                 tables.put("chunks", key, records.encode_row(row))
                 next_chunk = max(next_chunk, unpack_id(key[8:]) + 1)
+
         if adopted:
             text = (
                 f"{adopted} elements may be out of order, or have been removed before"
@@ -313,11 +349,13 @@ class Parts:
         return adopted, next_chunk
 
     def _repair_deltas(self, prefix: bytes, body: bytes) -> bytes:
-        """Number the remaining edits without gaps."""
+        """Renumber the remaining records in ``deltas``, so that they have no gaps."""
         tables = self._tables
         if body[0] != deltas.LOGGED:
             return body
+
         _, first, following = deltas.BODY.unpack(body)
+        # A rebuilt or outdated record does not tell where the deltas end.
         takes_all = not following or prefix in self._salvage.outdated
         number = first
         for key in tables.under("deltas", prefix):
@@ -329,6 +367,7 @@ class Parts:
                 tables.put("deltas", new_key, tables.get("deltas", key))
                 tables.delete("deltas", key)
             number += 1
+
         if number < following or (takes_all and self._has_hole("deltas", prefix)):
             self._note(
                 DROPPED, prefix, "some edits, so members may be missing or outdated"

@@ -10,14 +10,14 @@ from felixresp.engine.ids import EntryID, format_id
 from felixresp.engine.value import Value
 from felixresp.shard_map import Shard, key_slot
 
-Progress = Callable[[str], None]  # Counts one more of what it is given.
+Progress = Callable[[str], None]  # Called with the name of a counter, to add one to it.
 
 DAMAGED = "damaged"  # A fault in a file. By itself it costs no data.
 DROPPED = "dropped"
 FINISHED = "finished"  # Dropped entries that no group would have delivered again.
 REBUILT = "rebuilt"
 REPEATED = "repeated"
-UNKNOWN = "unknown"  # Entries that are kept, but whose outcome is not.
+UNKNOWN = "unknown"  # Entries that are kept, but whose outcome is lost.
 _LOSSES = DROPPED, FINISHED, REBUILT, REPEATED, UNKNOWN
 RENAME_IT = "; no worker reads it, so RENAME it before workers and producers start"
 _NAME_BYTES_MAX = 500

@@ -1,4 +1,4 @@
-"""The new database, while a repair fills it and mends its records."""
+"""The new database, while a repair fills it and corrects its records."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ _ROW_BYTES = 256  # What a change adds to the dirty pages besides its data, by e
 
 
 class Tables:
-    """A context in which LMDB's errors become StoreError. It syncs at its end."""
+    """The new database's tables, as a context manager. It turns LMDB's errors into
+    StoreError, and syncs at its end."""
 
     def __init__(self, file: Path, expected_bytes: int) -> None:
         file.parent.mkdir(exist_ok=True)
@@ -33,6 +34,7 @@ class Tables:
             lock=False,
             lib_version=ENGINE,
         )
+
         self._txn = self._env.begin(write=True)
         self._dbs = {
             name: self._env.open_db(name.encode(), self._txn) for name in NAMES
@@ -56,7 +58,8 @@ class Tables:
             raise StoreError(msg) from None
 
     def add(self, name: str, key: bytes, sealed: bytes) -> bool:
-        """Store a row with its checksum, unless the key has one; tell which."""
+        """Store a row that has its checksum, unless the key exists. Return whether it
+        was stored."""
         self._make_room(len(sealed))
         put, db = self._txn.put, self._dbs[name]
         return put(key, sealed, append=True, db=db) or put(

@@ -30,7 +30,7 @@ from felixresp.storage.local.repair.pages.leaves import OVERFLOW_HEAD, LeafReade
 from felixresp.storage.local.repair.report import DAMAGED, Report
 
 _INTEGER_KEYS = 8  # The flags of the free list. No other tree has any.
-_SEARCHED_MAX = 16  # Free lists that are tried, newest first.
+_SEARCHED_MAX = 16  # So many free lists are tried, newest first.
 
 
 class ReadablePages(Pages):
@@ -102,6 +102,7 @@ class Commit:
         meta = self.meta
         if self.tables is None or self.free is None:
             return False
+
         trees = [meta.main, *self.tables.values()]
         if (
             any(tree.flags for tree in trees)
@@ -157,6 +158,7 @@ def _free_records(pages: Pages, tree: Tree) -> Iterator[tuple[int, memoryview]]:
                 or node.flags > 1
             ):
                 raise BadPage(number)
+
             data = pages.data(page, node).ljust(node.size or NUMBER.size, b"\0")
             words = memoryview(data).cast("Q")
             numbers = words[1 : words[0] + 1]
@@ -169,10 +171,14 @@ def last_commits(pages: Pages, report: Report) -> tuple[Commit, Commit]:
     """Return the commit of the last checkpoint, and the commit before it."""
     last, before = _in_order(pages, pages.metas())
     if pages.count and not _are_consecutive(last, before):
-        # An interrupted rollback has written one of the two.
+        # A rollback writes both meta pages. If it was interrupted between the two, they
+        # differ without any damage.
         if not (before.meta.is_valid and is_save_point(STATE, last.state())):
             report.add(DAMAGED, "data.mdb: a meta page")
         last = _search_commit(pages, last) or last
+
+    # A save point marks an incomplete checkpoint. It holds the two meta pages from
+    # before that checkpoint began.
     if is_save_point(STATE, state := last.state()):
         if not last.is_whole() or state not in _stored_states(last):
             report.add(DAMAGED, "data.mdb: an incomplete checkpoint")
@@ -210,7 +216,8 @@ def _are_consecutive(last: Commit, before: Commit) -> bool:
 def _search_commit(pages: Pages, known: Commit) -> Commit | None:
     """Find the newest whole commit that is not older than the ``known`` one.
 
-    A free list's last key is its commit, and it lists every earlier main table.
+    A free list's last key is the number of its commit. The pages of all earlier main
+    tables are free in it, so a main table that is not free belongs to the same commit.
     """
     mains, lists = _find_roots(pages)
     for commit, root, depth in sorted(lists, reverse=True)[:_SEARCHED_MAX]:
@@ -220,7 +227,9 @@ def _search_commit(pages: Pages, known: Commit) -> Commit | None:
             for main in [main for main in mains if not is_free[main.root]]:
                 found = Commit(pages, Meta(free, main, 0, commit, is_valid=True))
                 found.meta = found.meta._replace(last_page=found.counted_pages() - 1)
-                # With nothing else to go by, it need only account for the file's size.
+
+                # If the known commit has no readable tables, accept even a damaged one,
+                # as long as its pages add up to the file's size.
                 fits = not known.tables and found.counted_pages() == pages.count
                 if commit >= max(known.free or [0]) and (fits or found.is_whole()):
                     return found
@@ -231,7 +240,7 @@ def _find_roots(pages: Pages) -> tuple[list[Tree], list[tuple[int, int, int]]]:
     """Scan all pages for what may be a main table, or the root of a free list."""
     mains: list[Tree] = []
     lists: list[tuple[int, int, int]] = []  # Commit, root and depth.
-    parents: dict[int, list[int]] = {}  # By their last child.
+    parents: dict[int, list[int]] = {}  # The branch pages, by their last child.
     for number in range(META_PAGES, pages.count):
         page = pages.page(number)
         if nodes := nodes_of(page, number, BRANCH):
@@ -242,7 +251,10 @@ def _find_roots(pages: Pages) -> tuple[list[Tree], list[tuple[int, int, int]]]:
                 mains.append(Tree(0, 0, 1, 0, 1, 0, len(nodes), number))
             elif commit < 2**32:  # Our own keys are big-endian, and so read as huge.
                 lists.append((commit, number, 1))
-    for commit, root, depth in lists:  # It grows meanwhile.
+
+    # Each branch above such a leaf may be the root too. The loop also visits the items
+    # that it appends.
+    for commit, root, depth in lists:
         if depth < 4:
             lists.extend((commit, up, depth + 1) for up in parents.get(root, ()))
     return mains, lists

@@ -24,7 +24,8 @@ Row = tuple[bytes, bytes]  # A key, and a record with its checksum.
 
 # Fields of the first overflow page: its number, flags, and the number of pages.
 OVERFLOW_HEAD = Struct("=Q2xHI")
-_UNCHECKED_PAGES = 256  # More are read only if their own header agrees.
+# A longer run of overflow pages is read only if its header confirms the length.
+_UNCHECKED_PAGES = 256
 
 
 class LeafReader:
@@ -46,6 +47,7 @@ class LeafReader:
             or len(node.key) not in self._key_sizes
         ):
             return None
+
         overflow = self._pages.overflow(page, node)
         if len(overflow) > _UNCHECKED_PAGES:
             count = OVERFLOW_HEAD.unpack_from(self._pages.page(overflow.start))[2]
@@ -67,7 +69,8 @@ class LeafReader:
     def corrected(self, page: bytes, at: int) -> Row | None:
         """Return the row of the node at this offset, if only one bit of it is wrong."""
         node = parse_node(page, at)
-        # The checksum covers neither the node's header nor the way to the data.
+        # The checksum covers neither the node's header nor its overflow page's number,
+        # so try each of their bits.
         bits = [*each_bit(at, at + NODE_HEAD.size)]
         if node.flags == BIG and node.end <= len(page):
             bits += each_bit(node.data_at, node.data_at + NUMBER.size)
@@ -75,6 +78,8 @@ class LeafReader:
             other = flipped(page, *bit)
             if row := self.intact(other, parse_node(other, at)):
                 return row
+
+        # Otherwise the checksum locates the bit in the key or the data.
         if not (row := self.unverified(page, node)):
             return None
         key, data = row
@@ -94,6 +99,7 @@ class LeafReader:
         found = {
             at: row for at in places if (row := self.intact(page, parse_node(page, at)))
         }
+
         _, _, lower, upper = PAGE_HEAD.unpack_from(page)
         offsets = memoryview(page)[PAGE_HEAD.size :].cast("H")
         listed = offsets[: max(lower - PAGE_HEAD.size, 0) // 2]
@@ -101,7 +107,9 @@ class LeafReader:
             if at >= upper and at in places and (row := self.corrected(page, at)):
                 found[at] = row
 
-        # Deleted records may precede the live ones. Three things say where those begin.
+        # Deleted records may precede the live ones. Three fields that may be damaged
+        # vote on where the live ones begin: ``upper``, the lowest listed offset, and
+        # the offsets as a whole.
         def votes(start: int) -> int:
             live = {at for at in found if at >= start}
             are_listed = bool(live) and live == set(offsets[: len(live)])

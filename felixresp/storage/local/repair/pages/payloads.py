@@ -26,7 +26,7 @@ _SIZE_BYTES = 4
 
 
 def entry_count(payload: bytes) -> int:
-    """Return the number of entries in a node's payload; 0 if it is none."""
+    """Return the number of entries in a node's payload; 0 if it is not a node's."""
     at = payload.find(_ENTRY_START)
     while at >= 0 and at % INDEX_BYTES != 1:
         at = payload.find(_ENTRY_START, at + 1)
@@ -40,7 +40,7 @@ def node_bytes(payload: bytes, count: int) -> int:
 
 
 def element_sizes(payload: bytes) -> list[int]:
-    """Return the index of a chunk's payload; empty if it is none."""
+    """Return the element sizes in a chunk's payload; empty if it is not a chunk's."""
     sizes = []
     for at in range(1, CHUNK_ELEMENTS * _SIZE_BYTES, _SIZE_BYTES):
         sizes.append(int.from_bytes(payload[at : at + _SIZE_BYTES], "little"))
@@ -64,8 +64,10 @@ def find_payloads(
         for key in tables.under(name)
         if tables.key_from(PAYLOADS, key) != key
     }
-    # A node's index begins with its first ID, which is cheaper than a checksum's key.
+    # A node's payload begins with its first ID, which tells it from a list's chunk
+    # without computing a checksum.
     firsts = {key[8:][::-1] for key in wanted.values()}
+
     for data in _unused_data(pages, unused, tables) if wanted else ():
         progress("payloads searched")
         is_node = data[1 : 1 + ID_BYTES] in firsts
@@ -73,7 +75,8 @@ def find_payloads(
         if data.startswith(b"\r\n", end - 2):
             sealed = data[: end + CHECK_BYTES]
             key = wanted.get(unwind(crc32(sealed) ^ CRC_RESIDUE, len(sealed)))
-            if key and end > len(tables.get(PAYLOADS, key)):  # A node only grows.
+            # Of two versions the longer is the newer: a node only grows.
+            if key and end > len(tables.get(PAYLOADS, key)):
                 tables.put(PAYLOADS, key, data[:end])
 
 
@@ -93,8 +96,9 @@ def _unused_data(
 
 
 def drop_unused_slices(tables: Tables) -> None:
-    """Delete the slices of no payload, and the lists of deferred ones. A list that
-    names a lost slice would delete the next one with that number."""
+    """Delete the slices that belong to no payload, and the lists of slices whose
+    deletion was deferred. If such a list names a lost slice, a server would later
+    delete a new slice with the same number."""
     for key in _unused_slices(tables):
         tables.delete(SLICES, key)
 

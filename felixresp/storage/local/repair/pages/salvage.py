@@ -51,7 +51,8 @@ class Span(NamedTuple):
 
 
 class Salvage:
-    """Fills ``tables``. Raises StoreError for records of another release."""
+    """Copies a commit's records into ``tables``. Raises StoreError for records of
+    another release."""
 
     def __init__(
         self, commit: Commit, tables: Tables, report: Report, progress: Progress
@@ -60,11 +61,15 @@ class Salvage:
         # By table, in order: where records may be missing or outdated.
         self.holes: dict[str, list[Span]] = {name: [] for name in NAMES}
         self.remains: dict[bytes, bytes] = {}  # Damaged records of values, unverified.
-        self.outdated: set[bytes] = set()  # Values with records that may be.
-        # Those with records in this table's pages that have lost their header.
+        self.outdated: set[bytes] = set()  # Values with records that may be outdated.
+
+        # The values with records from pages that have lost their header, in the table
+        # that is being copied.
         self._headerless: set[bytes] = set()
-        # By table and key: the record before it in an orphan. None is lost in between.
+        # By table and key: the key before it on the same orphan page, which proves that
+        # no record is lost between the two.
         self._previous: dict[tuple[str, bytes], bytes] = {}
+
         self._commit = commit
         self._pages = commit.pages
         self._report = report
@@ -73,6 +78,7 @@ class Salvage:
         self._trees = {name.decode("latin-1"): tree for name, tree in named}
         if self._trees.keys() > set(NAMES):  # A later release has left empty tables.
             self._trees = {name: self._trees[name] for name in NAMES}
+
         self._is_read = bytearray(self._pages.count)
         self._is_free = commit.free_map()
         self._is_disputed = bytearray(self._pages.count)
@@ -98,8 +104,12 @@ class Salvage:
         return any(hole.has(key) for hole in self.holes_under(name, key))
 
     def may_lack_between(self, name: str, span: Span, *, by_orphans: bool) -> bool:
-        """Whether a record may be missing or outdated there. The span ends at a key.
-        Orphans tell only of records that are added in order."""
+        """Whether a record in the span may be missing or outdated.
+
+        The span must end at a record's key. With ``by_orphans``, keys that are
+        neighbours on an orphan page rule that out. This holds only if records are added
+        in the order of their keys.
+        """
         holes = self.holes[name]
         at = bisect_right(holes, span.low, key=lambda hole: hole.high)
         if at == len(holes) or holes[at].low >= span.high:
@@ -128,17 +138,22 @@ class Salvage:
         if not is_whole:
             self._report.add(DAMAGED, "data.mdb: the structure of its pages")
             orphans = self._find_orphans(before)
+
         for name in NAMES:
             if name in self._trees:
                 self._copy_tree(name, orphans.setdefault(name, []))
             elif not is_whole and (name in orphans or not self._trees):
                 self.holes[name].append(Span())
             self._adopt_orphans(name, orphans.get(name, []))
+
+        # If no page but the list of tables is damaged, every record was found. Then a
+        # table without a tree need not count as one large hole.
         if not is_whole and self._is_all_read():
             for name in set(NAMES).difference(self._trees):
                 self.holes[name] = [hole for hole in self.holes[name] if hole != Span()]
         for name, holes in self.holes.items():
             self.holes[name] = _merged(holes)
+
         if self.holes[PAYLOADS]:
             numbers = range(self._pages.count)
             unused = (n for n in numbers if not (self._is_read[n] or self._is_free[n]))
@@ -147,7 +162,8 @@ class Salvage:
             drop_unused_slices(self.tables)
 
     def _leaves(self, tree: Tree) -> Iterator[tuple[int, Span, int]]:
-        """Yield each page of a tree that is no sound branch, its keys and its depth."""
+        """Yield the number, the span of keys and the depth of each page in the tree
+        that is not an intact branch."""
         stack = [] if tree.root == NO_PAGE else [(tree.root, Span(), 1)]
         branches = set()
         while stack:
@@ -156,29 +172,39 @@ class Salvage:
             if not nodes or number in branches or self._is_disputed[number]:
                 yield number, span, depth
                 continue
+
             branches.add(number)
             edges = [span.low, *(node.key for node in nodes[1:]), span.high]
             for at in reversed(range(len(nodes))):
                 stack.append((nodes[at].child, Span(*edges[at : at + 2]), depth + 1))
 
     def _find_orphans(self, before: Commit) -> dict[str, list[int]]:
-        """Return the orphans by table. A page with two uses is disputed, and is one."""
+        """Return the orphans by table.
+
+        A page is *disputed* if two trees lead to it, or if the two commits disagree on
+        whether it is free. A disputed page counts as an orphan even if a tree leads to
+        it.
+        """
         commit, count = self._commit, self._pages.count
-        # A page is free for sure if the last commit either freed it or found it free.
+        # The two free lists agree on a page if the last commit freed it (2) and it was
+        # in use before, or if it found it free (1) and it was free before.
         was_free = before.free_map()
         for number, free in enumerate(self._is_free):
             contradicts = (free == 1) == bool(was_free[number])
             self._is_disputed[number] = bool(free) and contradicts
+
         root = commit.meta.main.root
         is_root_disputed = root < count and self._is_disputed[root]
         if is_root_disputed or self._trees.keys() - set(NAMES):
             self._trees = {}
+
         is_reached = bytearray(count)
         leaves = chain.from_iterable(map(self._leaves, self._trees.values()))
         for number, _, _ in leaves:
             if number < count:
                 self._is_disputed[number] |= is_reached[number]
                 is_reached[number] = 1
+
         end = min(count, commit.meta.last_page + 1) if commit.free else count
         orphans: dict[str, list[int]] = {}
         for number in reversed(range(META_PAGES, end)):
@@ -202,6 +228,7 @@ class Salvage:
         for number, span, depth in self._leaves(tree):
             page = self._pages.page(number)
             nodes = nodes_of(page, number, LEAF)
+
             if number >= self._pages.count or self._is_disputed[number]:
                 self._note_hole(name, span)
             elif not nodes:
@@ -210,7 +237,7 @@ class Salvage:
                     self._search_leaf(name, number, span)
             elif span.has(nodes[0].key) and span.has(nodes[-1].key):
                 self._copy_leaf(name, number, span, nodes)
-            else:  # A key is wrong, here or in a branch, or this is another's page.
+            else:  # A key is damaged, here or in a branch, or the page is misplaced.
                 self._note_hole(name, span)
                 if self._table_at(number) in (name, ""):
                     orphans.append(number)
@@ -236,6 +263,7 @@ class Salvage:
         reader = LeafReader(self._pages, name, self.tables.joined)
         page, low, is_lost = self._pages.page(number), span.low, False
         self._is_read[number] = 1
+
         for node in nodes:
             if not (row := reader.intact(page, node)):
                 node_at = node.data_at - len(node.key) - NODE_HEAD.size
@@ -246,6 +274,7 @@ class Salvage:
                 )
             elif node.flags:
                 self._is_read[self._pages.overflow(page, node).start] = 1
+
             if row:
                 if is_lost:
                     self.holes[name].append(Span(low, row[0]))
@@ -269,9 +298,13 @@ class Salvage:
     def _adopt_orphans(self, name: str, orphans: list[int]) -> None:
         """Fill the table's holes from orphans, and close them if nothing is missing."""
         tree, holes = self._trees.get(name), self.holes[name]
+        # A table without holes must have as many records as its tree says. But if there
+        # are no orphans and only one bit differs, the count itself is taken to be
+        # damaged.
         wrong_bits = (tree.entries ^ self.tables.count(name)).bit_count() if tree else 0
-        if not holes and wrong_bits > (0 if orphans else 1):  # Or the count is damaged.
+        if not holes and wrong_bits > (0 if orphans else 1):
             self._note_hole(name, Span())
+
         is_current = True
         for number in sorted(orphans, key=self._is_free.__getitem__) if holes else ():
             if is_current and tree and tree.entries == self.tables.count(name):
@@ -279,11 +312,14 @@ class Salvage:
             nodes = nodes_of(self._pages.page(number), number, LEAF)
             if self._commit.free and not self._is_free[number]:
                 self._copy_leaf(name, number, Span(b"\0"), nodes)
-            elif name != "state":  # An outdated one would repeat the journal's changes.
+            elif name != "state":
+                # An outdated state is never copied: the journal would be replayed from
+                # too early, and repeat changes.
                 is_current = False
                 self._copy_outdated(name, number, nodes)
             if name in ("nodes", PAYLOADS):
                 self._note_neighbours(name, number, nodes)
+
         if is_current and tree and tree.entries == self.tables.count(name):
             holes.clear()
         else:
@@ -304,7 +340,7 @@ class Salvage:
         page = self._pages.page(number)
         for node in nodes:
             if self.may_lack(name, node.key) and (row := reader.intact(page, node)):
-                if name == PAYLOADS:  # A node only grows.
+                if name == PAYLOADS:  # Keep the longer version: a node only grows.
                     size = len(self.tables.joined(row[1])) - records.CHECK_BYTES
                     if size > len(self.tables.get(name, node.key)):
                         self.tables.delete(name, node.key)
@@ -316,6 +352,7 @@ class Salvage:
         meta = self._commit.meta
         if not self._commit.free or meta.last_page >= self._pages.count:
             return False
+
         is_known = self._is_free[: meta.last_page + 1]
         for number in range(META_PAGES, len(is_known)):
             if is_known[number]:

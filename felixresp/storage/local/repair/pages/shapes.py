@@ -40,7 +40,8 @@ def is_value(_key: bytes, data: bytes) -> bool:
 
 
 def is_slice(key: bytes, data: bytes) -> bool:
-    """Slices have no checksum of their own; a list of deferred ones has."""
+    """Whether the row can be one of ``slices``. A slice has no checksum of its own; a
+    list of slices to be deleted later has one."""
     if key.startswith(DEFERRED):
         return records.checksum_ok(key, data)
     return len(key) == 8 and not any(key[:2]) and any(key) and key[7] < 4 and bool(data)

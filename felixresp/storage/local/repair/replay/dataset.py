@@ -26,7 +26,7 @@ _T = TypeVar("_T")
 
 
 class Dataset:
-    """Raises StoreError, WriteFailed."""
+    """Loads, changes and saves the keyspace. Raises StoreError, WriteFailed."""
 
     def __init__(self, folder: Path) -> None:
         self.keyspace = Keyspace(Settings(cache_max_bytes=_CACHE_BYTES))
@@ -44,7 +44,7 @@ class Dataset:
         self._database.read(value.number, nodes, self._cache)
 
     def run(self, verb: Callable[[], _T]) -> _T:
-        """Call a verb, and load the nodes that it needs."""
+        """Call an engine function, again after loading any nodes that it needs."""
         self._cache.shrink(_CACHE_BYTES)
         while True:
             try:

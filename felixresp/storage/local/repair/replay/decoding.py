@@ -26,7 +26,8 @@ _WITHOUT_VALUE = (c.Swapped, c.PopsCleared, c.ScriptStored, c.ScriptDropped)
 
 
 class LenientDecoder:
-    """In place of a lost target, a change gets an empty one that is in no keyspace."""
+    """Decodes changes. If a change's target is lost, it gets an empty stand-in that is
+    in no keyspace."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.targets = Targets(keyspace)
@@ -34,7 +35,7 @@ class LenientDecoder:
         self._no_stream = Stream(keyspace.ledger, 0, 0, b"")
 
     def changes(self, data: bytes) -> Iterator[c.Change]:
-        """Yield a batch's changes, but for the creation of what exists already."""
+        """Yield a batch's changes, except those that create what exists already."""
         at, targets = 0, self.targets
         while at < len(data):
             start = data[at : at + _START.size].ljust(_START.size, b"\0")
@@ -43,6 +44,7 @@ class LenientDecoder:
             value, group = targets.values.get(number), targets.groups.get(number)
             if cls is not None and cls not in _WITHOUT_VALUE:
                 self._provide(cls, number, other)
+
             change, at = decode_change(targets, data, at)
             if cls in (c.Created, c.Restored) and value is not None:
                 targets.learn(value)
@@ -52,8 +54,11 @@ class LenientDecoder:
                 yield change
 
     def _provide(self, cls: type[c.Change], number: int, other: int) -> None:
+        """Add a stand-in for each thing that the change refers to and that is
+        missing."""
         targets = self.targets
         self._ledger.know_number(number)
+
         if cls is c.GroupCreated:
             self._provide_value(Stream, other)
         elif cls in GROUP_FORMATS:
@@ -62,7 +67,8 @@ class LenientDecoder:
             if cls in _WITH_CONSUMER and (number, other) not in targets.consumers:
                 targets.consumers[number, other] = Consumer(other, b"")
         elif cls in (c.Edited, c.UnconfirmedPop):
-            self._provide_value(ListValue, number)  # It can hold any type's words.
+            # A list can hold the words of any type of collection.
+            self._provide_value(ListValue, number)
         elif cls not in (c.Created, c.Restored):
             self._provide_value(String if cls in KEY_FORMATS else Stream, number)
 

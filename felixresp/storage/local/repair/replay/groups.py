@@ -53,7 +53,7 @@ def lost_ranges(group: Group, salvage: Salvage) -> Iterator[Range]:
     for table in ("pending", "masks"):
         for first, last in hole_ranges(group, salvage, table):
             yield max(first, group.cursor + 1), last
-            # Only these are pending below the cursor without having been finished.
+            # Below the cursor, only redriven dead letters can be unfinished.
             redriven = group.dead_letters.redriven
             yield from ((id_, id_) for id_ in redriven if first <= id_ <= last)
 
@@ -67,8 +67,9 @@ class DoubtfulGroups:
         self._repeated: dict[Group, list[EntryID]] = {}
 
     def begin(self, group: Group, lost: Iterable[Range] = ()) -> None:
-        """Redeliver these ranges, and the passed-over entries: later masks may not fit
-        the nodes."""
+        """Start treating a group as in doubt. Redeliver the ``lost`` ranges, and the
+        entries that look-ahead has passed over, since later changes of their masks may
+        not fit the repaired nodes."""
         data, stream, waiting = self._data, group.stream, []
         for mask in group.passed_over.masks:
             ids = data.view(stream, mask.node).ids
@@ -79,12 +80,14 @@ class DoubtfulGroups:
         self._move_head(group, group.head)
 
     def apply(self, group: Group, change: c.Change) -> None:  # noqa: PLR0912 - by kind
-        """Apply what a change says for sure."""
+        """Apply as much of a change as is safe when earlier changes may be lost."""
         apply, listed = self._data.apply, group.dead_letters.listed
         match change:
             case c.Finished():
                 if letters := tuple(id_ for id_ in change.ids if id_ in listed):
-                    apply(c.Discarded(group, letters))  # Their redrive was lost.
+                    # A dead letter can finish only after a redrive, so that change was
+                    # lost.
+                    apply(c.Discarded(group, letters))
                 apply(change)
             case c.Died():
                 self._make_pending(group, [letter.id for letter in change.letters])
@@ -110,7 +113,8 @@ class DoubtfulGroups:
                 apply(replace(change, entries_up_to_head=count))
             case c.ConsumerCreated() if change.consumer.name not in group.consumers:
                 apply(change)
-            case c.Charged() | c.WindowsShifted():  # A refund's charge may be lost.
+            # Refunded is left out, because its charge may be lost.
+            case c.Charged() | c.WindowsShifted():
                 apply(change)
             case c.Configured() | c.KeyRuleChanged() | c.GroupDestroyed():
                 apply(change)
@@ -118,11 +122,13 @@ class DoubtfulGroups:
                 pass
 
     def _claim(self, group: Group, change: c.Delivered | c.Claimed) -> None:
-        """Give the entries to their consumer, or if that is lost, to the next one."""
+        """Give the entries to their consumer. If that is lost, they await
+        redelivery."""
         if isinstance(change, c.Delivered):
             tallies = dict.fromkeys(change.ids, c.Tally(1, 1, change.now_ms))
             times = change.now_ms, change.now_ms, change.deadline_ms
             change = c.Claimed(group, change.member, tallies, *times, change.nonce, b"")
+
         self._make_pending(group, change.tallies)
         consumer = change.member.consumer
         if group.consumers.get(consumer.name) is consumer:

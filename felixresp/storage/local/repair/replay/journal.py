@@ -33,7 +33,8 @@ _SALT_TRIES = 8  # Frames from which a lost salt is computed.
 
 
 class Journal:
-    """The journal after a checkpoint, or all of it. ``seq`` is the next frame's."""
+    """The journal after a checkpoint, or all of it if ``state`` is None. ``seq`` is the
+    number of the next frame."""
 
     def __init__(self, folder: Path, state: State | None, report: Report) -> None:
         self.seq = state.position.seq if state else 1
@@ -59,6 +60,7 @@ class Journal:
             at = BLOCK_BYTES
             if state and number == self._first:
                 at = state.position.offset
+
             with _loaded(path) as data:
                 salt = self._salt(data, path, number)
                 while found := self._next_frame(data, at, salt, path):
@@ -108,15 +110,19 @@ class Journal:
         self.seq = seq
 
     def _salt(self, data: mmap, path: Path, number: int) -> bytes:
+        """Return a segment's salt. If the header is damaged, correct it, or compute an
+        equivalent salt from the frames."""
         try:
             return read_salt(data, path, number)
         except Corrupt:
             self._report.add(DAMAGED, f"{path.name}: its header")
+
         head = data[: SEGMENT_HEAD.size].ljust(SEGMENT_HEAD.size, b"\0")
         _, head = corrected(b"", head) or (b"", head)
         salts: list[bytes] = [SEGMENT_HEAD.unpack(head)[3]]
         if find_frame(data, BLOCK_BYTES, salts[0], self.seq):
             return salts[0]
+
         for salt in islice(self._fitting_salts(data), _SALT_TRIES):
             if salt in salts:  # Two frames agree.
                 return salt
@@ -133,10 +139,12 @@ class Journal:
     def _next_frame(
         self, data: mmap, at: int, salt: bytes, path: Path
     ) -> tuple[int, Frame] | None:
+        """Return the next valid frame and its offset, correcting one flipped bit."""
         if frame := read_frame(data, at, salt, self.seq):
             return at, frame
         if at + FRAME_BYTES > len(data):
             return None
+
         in_payload = []
         if found := frame_syndrome(data, at, salt, self.seq):
             syndrome, _, length = found
@@ -149,6 +157,7 @@ class Journal:
                 self._report.add(DAMAGED, text)
                 return at, frame
             data[offset] ^= mask
+
         return find_frame(data, at, salt, self.seq)
 
 
@@ -162,7 +171,8 @@ def _batches(data: mmap, at: int, length: int) -> Iterator[bytes]:
 
 @contextmanager
 def _loaded(path: Path) -> Iterator[mmap]:
-    """Read a segment into memory. In a mapped file, a bad block kills the process."""
+    """Read a segment into memory. The file is not mapped, because an unreadable block
+    would then kill the process."""
     with path.open("rb") as file:
         blocks = ReadablePages(file.fileno())
         with mmap(-1, blocks.size_bytes or 1) as data:

@@ -1,8 +1,8 @@
 """Replay a journal with gaps over a database with holes.
 
 A value is *in doubt* once it may differ from what the next change was made for. Others
-are replayed as at any start. For one in doubt, whatever adds a job is applied, and what
-removes a job only if it names that job.
+are replayed as at any start. For one in doubt, a change that adds a job is always
+applied, and a change that removes a job only if it names that job.
 """
 
 from __future__ import annotations
@@ -61,7 +61,8 @@ _BRING_DATA = (
 
 
 class LenientReplay:
-    """With ``overlaps``, it is unknown which of the changes the database has."""
+    """Replays batches of changes. ``overlaps`` says that the database has lost its
+    position in the journal, so it may have any of the changes already."""
 
     def __init__(
         self, data: Dataset, shard: Shard, report: Report, *, overlaps: bool
@@ -72,27 +73,34 @@ class LenientReplay:
         self._shard = shard
         self._report = report
         self._overlaps = overlaps
+
         self._decoder = LenientDecoder(data.keyspace)
         self._groups = DoubtfulGroups(data, report)
         self._letters = LostLetters(data, report)
         self._gaps = Gaps(StreamGaps)
-        self._cursors: dict[Group, EntryID] = {}  # As of the checkpoint.
-        self._doubtful: set[int] = set()
-        self._first_after_gap = 0  # The values with lower numbers are in doubt too.
+        # Each group's cursor in the checkpoint.
+        self._cursors: dict[Group, EntryID] = {}
+
+        self._doubtful: set[int] = set()  # The numbers of the values in doubt.
+        # Values with lower numbers existed at a gap in the journal, and are in doubt
+        # too.
+        self._first_after_gap = 0
         self._streams: dict[Stream, DoubtfulStream] = {}
-        self._altered: dict[Value, None] = {}  # Those in doubt that were changed.
-        self._substitutes: dict[Value, str] = {}  # With what the report says of each.
+        self._altered: dict[Value, None] = {}  # Values in doubt that replay changed.
+        # The values that got a substitute name, each with its text for the report.
+        self._substitutes: dict[Value, str] = {}
         self._lost_chunks: dict[int, set[int]] = {}
         self._may_lack_groups: set[Stream] = set()
         self._lost_groups: set[int] = set()
 
     def begin(self, salvage: Salvage, parts: Parts, rebuilt: set[bytes]) -> None:
-        """Take over what the database has lost."""
+        """Note what the database has lost, and which values are in doubt for that."""
         self._lost_chunks = parts.lost_chunks
         self._gaps = parts.gaps
         self._doubtful = {int.from_bytes(key, "big") for key in parts.changed | rebuilt}
         if self._overlaps:
             self._first_after_gap = self._keyspace.ledger.next_number
+
         for stream in self._keyspace.streams():
             ranges = {
                 group: [*lost_ranges(group, salvage)]
@@ -109,12 +117,14 @@ class LenientReplay:
                 lost.extend(parts.undelivered.get(stream.number, ()))
                 if self._overlaps:  # The checkpoint may be incomplete.
                     lost.append((group.cursor + 1, MAX_ID))
+
             if any(ranges.values()) or stream.number in self._doubtful:
                 self._doubt_stream(stream, ranges)
             if any(salvage.holes_under("groups", records.stream_key(stream.number))):
                 self._may_lack_groups.add(stream)
 
     def note_gap(self) -> None:
+        """Frames are missing here, so every value that exists now is in doubt."""
         self._first_after_gap = self._keyspace.ledger.next_number
         self._streams.clear()
         for stream in self._keyspace.streams():
@@ -123,10 +133,11 @@ class LenientReplay:
             self._gaps[stream.number].open(after)
 
     def apply(self, batch: bytes) -> None:
-        edited = None
+        edited = None  # The collection that the previous change edited, if any.
         for change in self._decoder.changes(batch):
             target = change.target
             value = target.stream if isinstance(target, Group) else target
+
             if not isinstance(value, Value) or isinstance(change, c.PopsCleared):
                 if not (self._overlaps and isinstance(change, c.Swapped)):
                     self._data.apply(change)
@@ -149,7 +160,8 @@ class LenientReplay:
         return value.number < self._first_after_gap or value.number in self._doubtful
 
     def _still_has_elements(self, value: Value) -> bool:
-        """Whether an emptied collection has elements here; a move may be lost."""
+        """Whether a collection that the journal drops as empty still has elements here.
+        They are kept, because the change that moved them elsewhere may be lost."""
         is_kept = (
             self._holds(value)
             and self._is_doubtful(value)
@@ -185,7 +197,8 @@ class LenientReplay:
         )
 
     def _free_name(self, value: Value, db: int, key: bytes) -> tuple[int, bytes]:
-        """Return where a value goes. Of two with one name, the older gives way."""
+        """Return the database and key that a value gets. If two values have one name,
+        the older gets a substitute."""
         other = self._keyspace.get(db, key)
         if other is None or other is value:
             return db, key
@@ -210,6 +223,7 @@ class LenientReplay:
             self._report.add(
                 DROPPED, f"the key that became {name_key(change.db, change.key)}"
             )
+
         if not isinstance(change, _BRING_DATA):
             return False
         value.key = self._substitute(
@@ -235,6 +249,7 @@ class LenientReplay:
         if isinstance(change, c.Renamed):
             self._substitutes.pop(value, None)
             change.db, change.key = self._free_name(value, change.db, change.key)
+
         if not self._is_doubtful(value):
             try:
                 self._data.apply(change)
@@ -245,6 +260,7 @@ class LenientReplay:
                 self._doubtful.add(value.number)
             else:
                 return
+
         self._altered[value] = None
         try:
             self._change_doubtful(value, change)
@@ -275,7 +291,8 @@ class LenientReplay:
             self._data.apply(change)
 
     def _repeat_if_below_head(self, stream: Stream, id_: EntryID) -> None:
-        """The journal may bring back a lost entry, which must not look finished."""
+        """Redeliver an entry that the journal has brought back between a group's cursor
+        and head, where it would look finished."""
         if not self._overlaps:
             return
         for group in stream.groups.values():
@@ -295,7 +312,7 @@ class LenientReplay:
             if op in (list_value.SET, list_value.INSERT):
                 op, words = list_value.PUSH_RIGHT, words[1:]
             elif op not in (list_value.PUSH_LEFT, list_value.PUSH_RIGHT):
-                # It goes by position, and so might remove another job.
+                # Pops and removals go by position, and so might remove another job.
                 self._report.add(
                     REPEATED, f"{name_value(value)}: a pop or removal is undone"
                 )
@@ -308,11 +325,13 @@ class LenientReplay:
                 if value.get(pair[0], 0) is not None
                 for word in pair
             ]
+
         self._data.apply(c.Edited(value, op, words))
 
     # --- the end
 
     def end(self) -> None:
+        """Finish the values in doubt, and report what is lost."""
         values = [value for keys in self._keyspace.databases for value in keys.values()]
         for value in values:
             if isinstance(value, ListValue) and value.number in self._lost_chunks:
@@ -320,12 +339,14 @@ class LenientReplay:
         for value in self._existing(values):
             if value in self._altered or value.number in self._doubtful:
                 self._end_value(value)
+
         self._letters.end()
         for stream in self._keyspace.streams():
             if stream.number in self._gaps:
                 self._report_gaps(stream, self._gaps[stream.number])
         for value in self._existing(self._substitutes):
             self._report.add(REBUILT, f"{name_value(value)} {self._substitutes[value]}")
+
         if self._report.is_lossless:
             return
         for stream in self._keyspace.streams():
@@ -346,7 +367,9 @@ class LenientReplay:
             self._report.add(FINISHED, f"{name_value(stream)}: {text}")
 
     def _finished_until(self, group: Group) -> EntryID:
-        """In a repair, the cursor may pass lost entries that were unfinished."""
+        """Return the ID up to which the group has surely finished everything. Its
+        cursor is not enough: during a repair, that may pass lost entries that were
+        unfinished."""
         pending = next(group.pending_from(), MAX_ID)
         return min(self._cursors.get(group, 0), group.cursor, pending - 1)
 
@@ -369,9 +392,11 @@ class LenientReplay:
             self._keyspace.drop(value)
 
     def _drop_chunks(self, value: ListValue, lost: set[int]) -> None:
-        """Remove the elements without a payload. Until now they kept the positions."""
+        """Remove the elements whose payload is lost. They had to stay during the
+        replay, because the journal's edits go by position."""
         elements = value.elements()
         start = len(elements.head)
+
         runs = groupby(list(elements.chunks), lambda chunk: chunk.first in lost)
         for is_lost, run in runs:
             chunks = list(run)

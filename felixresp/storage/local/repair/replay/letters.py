@@ -1,7 +1,8 @@
 """Name the dead letters that may be lost.
 
-Without its record, a dead letter looks finished. Neither would have run again by
-itself, so none is redelivered: that would repeat all the history that the stream keeps.
+Without its record, a dead letter looks like a finished entry. Neither would have run
+again by itself, so such entries are not redelivered: that would repeat every finished
+job that the stream keeps.
 """
 
 from __future__ import annotations
@@ -26,11 +27,13 @@ class LostLetters:
         self._data = data
         self._report = report
         self._ranges: dict[Group, list[Range]] = {}
-        self._settled: dict[Group, set[EntryID]] = {}  # By the journal.
+        # The entries that the journal finishes or discards: these are not dead.
+        self._settled: dict[Group, set[EntryID]] = {}
         self._what = "dead letters"
 
     def begin(self, group: Group, salvage: Salvage) -> bool:
-        """Return whether the group may have lost any."""
+        """Note where the group may have lost dead letters, and return whether it
+        may."""
         if not group.mode.leases:
             return False
         if ranges := list(hole_ranges(group, salvage, "dead")):
@@ -44,7 +47,8 @@ class LostLetters:
             self._settled[group].update(change.ids)
 
     def end(self) -> None:
-        """After the groups have their final state."""
+        """Restore or report the lost dead letters, once the groups have their final
+        state."""
         groups = [group for group in self._ranges if group.exists]
         deletable = {group: self._deletable(group) for group in groups}
         for group in groups:
@@ -66,8 +70,9 @@ class LostLetters:
                     yield id_
 
     def _deletable(self, group: Group) -> tuple[EntryID, ...]:
-        """The candidates that a server would delete at once. Such a stream keeps no
-        history, so they were dead letters, or finished in its last second."""
+        """The possible dead letters that a server would delete at once as finished. A
+        stream with retention ``queue`` keeps no finished entries, so these were dead
+        letters, or finished in the last second."""
         if not group.stream.is_queue:
             return ()
         groups = group.stream.groups.values()
@@ -80,6 +85,7 @@ class LostLetters:
     def _list_again(self, group: Group, ids: tuple[EntryID, ...]) -> None:
         if not ids:
             return
+
         now_ms = SystemClock().wall_ms()
         letters = (
             DeadLetter(id_, 0, b"consumer", _REASON, b"", now_ms, now_ms, 0)
@@ -87,6 +93,7 @@ class LostLetters:
         )
         self._data.apply(c.Forced(group, ids))
         self._data.apply(c.Died(group, tuple(letters), b""))
+
         text = (
             f"dead letters {name_range(ids[0], ids[-1])} ({len(ids)}) have lost their"
             " reasons, and may include jobs that had just finished"

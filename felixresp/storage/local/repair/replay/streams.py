@@ -16,8 +16,8 @@ from felixresp.storage.local.repair.report import REPEATED, Report, name_value
 
 
 class DoubtfulStream:
-    """One stream, up to the next gap in the journal. With ``overlaps``, the database
-    may have the changes already."""
+    """Applies one stream's changes, up to the next gap in the journal. With
+    ``overlaps``, the database may have the changes already."""
 
     def __init__(
         self,
@@ -85,7 +85,8 @@ class DoubtfulStream:
     def _append(self, change: c.Appended) -> None:
         nodes, id_, entry = self._stream.nodes, change.id, change.entry
         top = nodes[-1].last if nodes else 0
-        # Never into a node from before the doubt: a later Lost means that alone.
+        # Never append to a node from before the stream was in doubt. A later Lost that
+        # names that node would drop the new entries with it.
         opens = change.opens or not nodes or top != self._last_entry
         appended = c.Appended(self._stream, id_, entry, change.size, opens)
         if self._add(appended, id_, top):
@@ -106,13 +107,16 @@ class DoubtfulStream:
         stream, last_id = self._stream, self._stream.last_id
         if id_ > last_id or self._overlaps:
             self._gaps.note_added(id_)
-        # An incomplete checkpoint has the stream's last ID, but not all its nodes.
+
+        # With ``overlaps``, the checkpoint may be incomplete: it may have the stream's
+        # last ID, but not all its nodes. So compare with the last node then.
         if id_ > (top if self._overlaps else last_id):
             self._data.apply(change)
             if id_ < last_id:
                 self.raise_last_id(last_id)
             return True
-        if not self._overlaps:  # Its ID is too low, as after a lost XSETID.
+
+        if not self._overlaps:  # The entry's ID is too low, as after a lost XSETID.
             self._data.run(lambda: stream.append_next(0, decode_fields(change.entry)))
             self._report.add(REPEATED, f"{name_value(stream)}: an entry has a new ID")
         return False
@@ -128,6 +132,7 @@ class DoubtfulStream:
                 for at in change.positions
                 if at < len(due_times) and due_times[at] != NEVER
             )
+
         if positions:
             self._data.apply(replace(change, positions=positions))
         if positions == change.positions or self._overlaps:
