@@ -1,9 +1,9 @@
 """What the supervisor hands to a child process, and the child's end of that.
 
-A child inherits a file in memory with its settings, which keeps passwords out of ``ps``
-and outlasts a restart in place, and a socket. The supervisor updates the file with what
-CONFIG REWRITE saves. The socket brings each new map, and takes back what a server would
-tell systemd. A child ends at once when the socket closes.
+A child inherits a socket, and a file in memory with its settings. The file keeps
+passwords out of ``ps``, and outlasts a restart in place. The supervisor updates it with
+what CONFIG REWRITE saves. Over the socket the child receives each new map, and sends
+what a server would tell systemd. A child ends at once when the socket closes.
 """
 
 from __future__ import annotations
@@ -26,14 +26,16 @@ from felixresp.shard_map import Process, Shard, ShardMap
 from felixresp.system.liveness import when_alive
 from felixresp.system.systemd import notify_through
 
-DESCRIPTORS: Final = "FELIXRESP_SUPERVISOR"  # A variable: the file and the socket.
+# The environment variable with the descriptors of the file and the socket.
+DESCRIPTORS: Final = "FELIXRESP_SUPERVISOR"
 ASK_FOR_MAP: Final = "MAP=1"
-ASK_FOR_LIFE: Final = b"?"  # The supervisor sends it in place of a map.
-ALIVE: Final = "ALIVE"  # The answer. Its value is why the child is not ready.
+ASK_FOR_LIFE: Final = b"?"  # A liveness probe, which the supervisor sends to a child.
+ALIVE: Final = "ALIVE"  # The probe's answer. Its value is why the child is not ready.
 HOLD_POPS: Final = b"!"  # From the supervisor to a router, before the shards stop.
-POPS_HELD: Final = "POPS_HELD=1"  # The router's workers have had time to save jobs.
+# The answer: workers have had time to save their jobs.
+POPS_HELD: Final = "POPS_HELD=1"
 SAVED: Final = "SAVED"  # Its value names the settings that CONFIG REWRITE has saved.
-DATA_UNUSABLE: Final = 3  # The exit status of a shard whose fault is its own.
+DATA_UNUSABLE: Final = 3  # The exit status of a shard that cannot use its data.
 MESSAGE_BYTES_MAX: Final = 128 * 1024
 
 
@@ -44,7 +46,7 @@ def encode_launch(settings: Settings, secret: str, listeners: Sequence[int]) -> 
 
 
 def write_launch(file: int, launch: bytes) -> None:
-    """Raises OSError."""
+    """Replace the contents of a child's file of settings. Raises OSError."""
     with _locked(file):
         os.pwrite(file, launch.ljust(os.fstat(file).st_size), 0)
 
@@ -56,7 +58,8 @@ def _read_launch(file: int) -> Any:
 
 @contextmanager
 def _locked(file: int) -> Iterator[None]:
-    fcntl.lockf(file, fcntl.LOCK_EX)  # flock cannot tell the two processes apart.
+    # Not flock: the two processes share one open file, and so would share its lock.
+    fcntl.lockf(file, fcntl.LOCK_EX)
     try:
         yield
     finally:
@@ -78,12 +81,13 @@ def decode_map(message: bytes) -> ShardMap:
 
 
 class Child:
-    """This process as the supervisor's child. Made once, first of all: it opens the
-    log under ``name``, and waits for the first map."""
+    """This process as the supervisor's child. Create it once, before anything else: it
+    opens the log under ``name``, and waits for the first map."""
 
     def __init__(self, name: str) -> None:
         for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
             signal.signal(number, signal.SIG_IGN)
+
         self._file, channel = map(int, os.environ[DESCRIPTORS].split())
         values, settings_file, users, secret, listeners = _read_launch(self._file)
         self.settings = Settings(**values)
@@ -92,15 +96,19 @@ class Child:
         self.secret: str = secret  # For the preamble of a connection to a shard.
         # A router's sockets, which listen already. All routers share them.
         self.listeners = [socket.socket(fileno=number) for number in listeners]
+
         name_process(name)
         open_log(self.settings)
         logging.getLogger().addHandler(LogHandler())
+
         self.map = ShardMap(())
         self._on_map: Callable[[], object] = lambda: None
-        self.on_hold_pops: Callable[[], object] = lambda: None  # On another thread.
+        # Called on the thread that listens to the supervisor.
+        self.on_hold_pops: Callable[[], object] = lambda: None
         self._changed = Event()
         self._channel = socket.socket(fileno=channel)
         notify_through(self.tell)
+
         # A thread, because the event loop may be blocked when the supervisor dies.
         Thread(target=self._listen, name="supervisor", daemon=True).start()
         self.tell(ASK_FOR_MAP)
@@ -140,6 +148,7 @@ class Child:
                 if message == ASK_FOR_LIFE:
                     when_alive(lambda unready: self.tell(f"{ALIVE}={unready}"))
                     continue
+
                 with suppress(RuntimeError):  # The loop is closed: the process exits.
                     if message == HOLD_POPS:
                         self.on_hold_pops()

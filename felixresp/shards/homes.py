@@ -11,13 +11,14 @@ from collections.abc import Mapping, Sequence
 
 from felixresp.storage.survey import Homes
 
-_Nodes = Mapping[int, Sequence[str]]  # By shard, the best first.
+_Nodes = Mapping[int, Sequence[str]]  # Node names for each shard, the best first.
 
 
 def rebalance(homes: Homes, names: Mapping[str, bool], running: _Nodes) -> Homes:
-    """``names`` says whether each node is alive. ``running`` has all shards, each with
-    the nodes that have its data loaded, the primary's first."""
+    """Return the new homes. ``names`` says whether each node is alive. ``running`` has
+    all shards, each with the nodes that have its data loaded, the primary's first."""
     old = {id_: homes.get(id_, ()) for id_ in running}
+
     choices = {
         id_: [name for name in (*home[:1], *running[id_], *home) if name in names]
         for id_, home in old.items()
@@ -26,6 +27,7 @@ def rebalance(homes: Homes, names: Mapping[str, bool], running: _Nodes) -> Homes
     primaries = _spread(old, choices, names, partners, apart=False)
     if len(names) == 1:
         return {id_: (name,) for id_, name in primaries.items()}
+
     choices = {
         id_: [
             name
@@ -46,10 +48,14 @@ def _spread(
     *,
     apart: bool,
 ) -> dict[int, str]:
-    """A node for each shard: its first choice, unless that has too many. ``partners``
-    has the other node of each home, which with ``apart`` is ruled out."""
+    """Choose a node for each shard: its first choice, unless that has too many.
+
+    ``partners`` has the other node of each shard's home. With ``apart``, which is for
+    standbys, that node is ruled out.
+    """
     placed = {id_: nodes[0] for id_, nodes in choices.items() if nodes}
-    others = Counter(partners.values())  # Each takes as much memory as one of these.
+    # A node's processes in the other role count too, as they take as much memory.
+    others = Counter(partners.values())
 
     def cost(move: tuple[int, str]) -> tuple[object, ...]:
         id_, target = move
@@ -58,10 +64,13 @@ def _spread(
         crowding = pairs[target, partner] - pairs[source, partner]
         return (
             counts[target],
-            source in old[id_][apart : apart + 1],  # First those that move anyway.
+            # Prefer to move a shard that is away from its old home anyway.
+            source in old[id_][apart : apart + 1],
             -counts[source],
-            names.get(source),  # A dead node's shards are elsewhere already.
-            target not in choices[id_],  # It would have to load the data.
+            # Prefer a dead node's shards, which run elsewhere already.
+            names.get(source),
+            # Avoid a node that would have to load the data.
+            target not in choices[id_],
             others[target] - others[source],
             crowding,
             move,
@@ -70,6 +79,7 @@ def _spread(
     while True:
         counts = Counter(placed.values())
         pairs = Counter((name, partners.get(id_)) for id_, name in placed.items())
+
         if unplaced := choices.keys() - placed.keys():
             moves = [(min(unplaced), name) for name in names]
         else:
@@ -82,5 +92,6 @@ def _spread(
         moves = [(i, name) for i, name in moves if not apart or name != partners[i]]
         if not moves:
             return placed
+
         id_, name = min(moves, key=cost)
         placed[id_] = name

@@ -8,16 +8,19 @@ from felixresp.storage.survey import Machine, Survey
 
 
 def isolated_nodes(survey: Survey) -> set[Machine]:
-    """A fault that all nodes share isolates none."""
+    """Leave out the node with the most failed connections, until the rest reach each
+    other. A fault that all nodes share isolates none."""
     isolated: set[Machine] = set()
     if not survey.unreachable:
         return isolated
+
     nodes = {node for node, is_alive in survey.machines.items() if is_alive}
     owners = survey.owners()
     while pairs := [pair for pair in survey.unreachable if nodes.issuperset(pair)]:
         involved = Counter(node for pair in pairs for node in pair)
         unreached = Counter(peer for _, peer in pairs)
-        # Each of the three breaks the ties of the one before.
+        # Blame the node that is in the most failing pairs. In a tie, blame the one that
+        # is most often unreachable, and then one without a primary.
         blame = {n: (involved[n], unreached[n], n not in owners) for n in nodes}
         if len(set(blame.values())) == 1:
             break

@@ -19,10 +19,12 @@ _T = TypeVar("_T")
 
 def homes_for(survey: Survey) -> Homes:
     """The homes that are to be stored. There are none while a live node lacks a name:
-    it goes by addresses, and two rules would pass shards back and forth."""
+    that node places shards by addresses, and nodes with two different rules would pass
+    shards back and forth."""
     names = {node: name for name, node in survey.names.items() if node}
     if survey.unnamed() or not survey.names:
         return {}
+
     running = {}
     for shard in (*survey.shards, *survey.clones):
         alive = _loaded_on(survey, shard.id)
@@ -39,12 +41,14 @@ def nodes_for(survey: Survey, shard: int) -> list[Machine]:
 
 
 def _candidates(survey: Survey, shard: int) -> list[Machine]:
-    """The live nodes, the best first. A dead node keeps its seat, so only its own
-    shards move, and they spread over the others."""
+    """The live nodes, in the order in which they are to run the shard. A dead node
+    keeps its position in that order, so only its own shards move, and they spread over
+    the others."""
     if shard in survey.homes:
         home = survey.homes[shard]
         names = *home, *_rotated(sorted(survey.names.keys() - set(home)), shard)
         return [node for name in names if (node := survey.names.get(name))]
+
     nodes = sorted(survey.machines)
     if not nodes:
         return []
@@ -65,14 +69,15 @@ def wanted_here(survey: Survey, here: Machine) -> set[int]:
 
 
 def _runs_on(survey: Survey, shard: int, node: Machine) -> bool:
-    """An isolated node keeps standbys: they show when it answers again, and are better
-    than none."""
+    """Whether the node is to run the shard. An isolated node keeps its standbys: they
+    show when it answers again, and are better than none."""
     return node in _candidates(survey, shard)[:2] or node in nodes_for(survey, shard)
 
 
 def is_spare(survey: Survey, shard: int, here: Machine) -> bool:
     """Whether this node's standby can go: the shard runs on the nodes meant for it."""
-    if shard not in survey.running:  # It waits for a split, or the split was aborted.
+    # The shard is not in the map: its split is still running, or was aborted.
+    if shard not in survey.running:
         return shard not in wanted_here(survey, here)
     if _runs_on(survey, shard, here):
         return False
@@ -93,20 +98,25 @@ def next_handover(
     without a standby for a moment, and a node that is still loading takes over slowly.
     """
     isolated = isolated_nodes(survey)
-    if here in isolated:  # Clients wait, so the other shards need not be loaded.
+    if here in isolated:
+        # Clients are waiting, so hand over even if other shards are still loading.
         for shard in sorted(owned):
             nodes = nodes_for(survey, shard)
             is_loaded = not _loaded_on(survey, shard).keys().isdisjoint(nodes)
-            # Two nodes that are not isolated have answered each other.
+            # If two nodes are not isolated, they have answered each other. A single one
+            # must be asked.
             if is_loaded and (len(nodes) > 1 or has_answered(shard, nodes[0])):
                 return shard
         return None
+
     for each in survey.shards:
         if not _loaded_on(survey, each.id).keys() >= set(nodes_for(survey, each.id)):
             return None
+
     for shard in sorted(owned):
         nodes, alive = nodes_for(survey, shard), _loaded_on(survey, shard)
-        # A spare standby of an earlier release would not give way to the right one.
+        # Wait until spare standbys have stopped: one of an earlier release would take
+        # over instead of giving way to the right one.
         is_due = alive.keys() - isolated == {here, *nodes}
         if nodes and nodes[0] != here and is_due and has_answered(shard, nodes[0]):
             return shard
@@ -123,8 +133,9 @@ def has_successor(survey: Survey, shard: int, here: Machine) -> bool:
 
 
 def gives_way(survey: Survey, shard: int, here: Machine) -> bool:
-    """Whether another node's standby is to take over, so that the shard moves once.
-    A spare one always gives way: the survey may not show yet that another is ready."""
+    """Whether another node's standby is to take over, so that the shard moves only
+    once. A standby on a node that is not meant for the shard always gives way: the
+    survey may not show yet that another is ready."""
     nodes, alive = nodes_for(survey, shard), _loaded_on(survey, shard)
     ready = [node for node in nodes if alive.get(node) is False]
     return here not in nodes or (bool(ready) and ready[0] != here)
@@ -151,15 +162,21 @@ def map_of(survey: Survey, here: Machine) -> ShardMap:
 
 
 def _processes_of(survey: Survey, shard: Shard) -> tuple[Process, ...]:
-    """A silent primary gives way to a standby, which holds requests until it serves:
-    clients would use up their retries on the primary before the takeover."""
+    """The shard's processes for the map, the one that clients should use first.
+
+    A silent primary is left out in favour of a standby, which holds requests until it
+    serves. Otherwise clients would use up their retries before the takeover.
+    """
     running: Sequence[Running] = survey.running.get(shard.id, ())
     primary_is_alive = any(each.owns and not each.silent for each in running)
     if not primary_is_alive and not all(each.silent for each in running):
         running = [each for each in running if not each.silent]
+
     by_address: dict[tuple[str, int], Process] = {}
     for each in sorted(running, key=lambda r: (r.silent, not r.owns, r.process)):
         by_address.setdefault((each.process.host, each.process.port), each.process)
+
+    # If no process runs yet, name the address at which the primary will start.
     starting = [
         Process(f"{shard.id:040}", host, port + shard.id)
         for host, port in nodes_for(survey, shard.id)[:1]

@@ -24,9 +24,13 @@ from felixresp.storage.survey import Machine, Running, Survey, node_of
 
 _TICK_S: Final = 0.1
 _CHECK_S: Final = 1.0
-_UNREACHABLE_S: Final = 3.0  # By then a node that has failed counts as dead.
-_FORGET_S: Final = 30.0  # A port without a process cannot be asked again.
-_FIRST_ANSWER_S: Final = 15.0  # Enough to isolate a node, and to move its shards.
+_UNREACHABLE_S: Final = 3.0  # Long enough for a crashed node to count as dead instead.
+# A node stops counting as unreachable after this long without a process at the ports
+# that failed, since they cannot be probed then.
+_FORGET_S: Final = 30.0
+# A new node waits this long for another node's first answer. That is enough to isolate
+# an unreachable node, and to move its shards.
+_FIRST_ANSWER_S: Final = 15.0
 _STALE_S: Final = 3.0  # A survey may be this old because of a reconnect.
 
 
@@ -34,15 +38,17 @@ class _Peer:
     def __init__(self) -> None:
         self.joined_s = self.asked_s = seconds()
         self.failing_since_s = inf
-        self.closed_ports: set[int] = set()  # Of primaries, and of former ones.
+        # The ports that did not answer, of the node's present and former primaries.
+        self.closed_ports: set[int] = set()
         self.has_answered = self.is_unreachable = False
 
 
 class Reachability:
-    """``wake`` is called when a successor has answered.
+    """Probes the other nodes, and refuses clients while they would fare better there.
 
-    Only the ``router_ports`` ever refuse connections: a node gets its shards back by
-    answering at theirs.
+    ``wake`` is called when a *successor*, a standby that is to get a shard, was probed.
+    Only the ``router_ports`` ever refuse connections. The shards' ports stay open,
+    because a node gets its shards back by answering there.
     """
 
     def __init__(
@@ -57,14 +63,18 @@ class Reachability:
         self._checks = checks
         self._here = here
         self._wake = wake
+
         self._peers: dict[Machine, _Peer] = {}
-        self._fresh_s: dict[int, float] = {}  # By shard: its last survey.
-        self._cut_off: dict[int, str] = {}  # By shard: why.
-        self._successors: set[Address] = set()  # Those that are to be asked.
-        self._answered_s: dict[Address, float] = {}  # Of successors.
-        # As of the last survey in which any shard had a live primary.
+        self._fresh_s: dict[int, float] = {}  # When each shard was last surveyed.
+        # By shard: why this node is cut off from it, or an empty string.
+        self._cut_off: dict[int, str] = {}
+        self._successors: set[Address] = set()  # Successors that are to be probed.
+        self._answered_s: dict[Address, float] = {}  # When each successor answered.
+        # The time and the peers of the last survey in which any shard had a live
+        # primary.
         self._had_primary_s = seconds()
         self._former_peers: list[Machine] = []
+
         self.follow(survey)
 
     def follow(self, survey: Survey) -> None:
@@ -78,6 +88,7 @@ class Reachability:
             for node, is_alive in survey.machines.items()
             if is_alive and node != self._here
         }
+
         if survey.owners():
             self._had_primary_s, self._former_peers = now_s, list(self._peers)
         # A PostgreSQL that was replaced answers surveys, but commits no heartbeat.
@@ -120,6 +131,7 @@ class Reachability:
             await asyncio.sleep(_TICK_S if self.awaited() else _CHECK_S)
 
     async def _ask_peer(self, node: Machine, peer: _Peer) -> None:
+        """Probe another node, and update whether it counts as unreachable."""
         began_s = seconds()
         processes = [
             each
@@ -129,13 +141,16 @@ class Reachability:
             and not (each.silent or self._is_stale(id_))
         ]
         ports = {each.process.port for each in processes}
+
         if not ports or (peer.closed_ports and ports.isdisjoint(peer.closed_ports)):
             if not peer.is_unreachable or began_s > peer.asked_s + _FORGET_S:
                 peer.failing_since_s, peer.is_unreachable = inf, False
                 peer.closed_ports = set()
             return
+
         peer.asked_s = began_s
-        # A closed port still counts after its primary has moved, or that would return.
+        # A closed port still counts after its primary has moved away. Otherwise the
+        # node would look reachable, and get the shard back.
         needed = [p for p in processes if p.owns or p.process.port in peer.closed_ports]
         peer.closed_ports = await self._closed_ports(needed)
         if not peer.closed_ports and await self._any_answers(processes):
@@ -144,6 +159,7 @@ class Reachability:
             peer.failing_since_s = inf
             peer.has_answered, peer.is_unreachable = True, False
             return
+
         peer.failing_since_s = min(peer.failing_since_s, began_s)
         if began_s > peer.failing_since_s + _UNREACHABLE_S and not peer.is_unreachable:
             peer.is_unreachable = True
@@ -158,14 +174,16 @@ class Reachability:
         return set(ports).difference(compress(ports, answers))
 
     async def _any_answers(self, processes: Sequence[Running]) -> bool:
-        """Usually one standby is all that is asked."""
+        """Whether any of the processes answers. A standby is asked first, which is
+        usually enough."""
         first, *others = sorted(processes, key=lambda each: each.owns)
         if await self._answers(first):
             return True
         return any(await asyncio.gather(*map(self._answers, others)))
 
     async def _answers(self, running: Running) -> bool:
-        """A primary may be busy with a long command."""
+        """Probe a process. A primary need only accept the connection, as it may be busy
+        with a long command."""
         check = self._checks.accepts if running.owns else self._checks.answers
         return await check((running.process.host, running.process.port))
 
@@ -179,6 +197,7 @@ class Reachability:
             if not asked:
                 silent = set()
                 continue
+
             answers = await asyncio.gather(*map(self._checks.answers, asked))
             self._answered_s = dict.fromkeys(compress(asked, answers), seconds())
             before, silent = silent, set(asked).difference(self._answered_s)
@@ -201,22 +220,28 @@ class Reachability:
         return seconds() > self._fresh_s[shard] + _STALE_S
 
     async def _why_cut_off(self) -> str:
-        """Ask for each shard that this node has no news of whether others serve it."""
+        """Why this node is cut off; empty if it is not. For each shard without a recent
+        survey, ask whether other nodes serve it."""
         survey, before = self._survey, self._cut_off
         stale = [id_ for id_ in sorted(self._fresh_s) if self._is_stale(id_)]
         asked = sorted(self._fresh_s) if self._sees_no_primary else stale
         found = await asyncio.gather(*(self._ask_shard(survey, id_) for id_ in asked))
         self._cut_off = dict(zip(asked, found, strict=True))
+
         reasons = [self._cut_off[id_] for id_ in stale]
         if reasons and len(reasons) == len(survey.shards) and all(reasons):
             return reasons[0]
-        # Fresh surveys may just lag behind a takeover, so it must be found twice.
+
+        # A survey may just lag behind a takeover, so otherwise a reason counts only if
+        # it is found twice in a row.
         reasons += [why for id_, why in self._cut_off.items() if why == before.get(id_)]
-        # While it has any PostgreSQL, a node that is alone may be the last one.
+        # A node that reaches no other node, but still some PostgreSQL, may be the last
+        # one alive. So ALONE does not count here.
         return next((why for why in reasons if why not in ("", ALONE)), "")
 
     async def _ask_shard(self, survey: Survey, id_: int) -> str:
-        """Without news of a failover, the routers go on asking the old primary."""
+        """Why this node is cut off from one shard. Without news of a failover, its
+        routers go on asking the old primary, so compare that with the other nodes."""
         peers = [*self._peers, *(self._former_peers if self._sees_no_primary else ())]
         others = [(host, port + id_) for host, port in peers]
         if not others:
@@ -227,7 +252,9 @@ class Reachability:
         return await self._checks.why_cut_off(own, others, self._cut_off.get(id_, ""))
 
     def _why_isolated(self) -> str:
-        """While it has a primary and reaches all others, no node serves more."""
+        """Why this node is isolated; empty if it is not. That does not count while it
+        has a primary and reaches all the others: no node could serve its clients
+        better."""
         survey, here = self._survey, self._here
         if here not in isolated_nodes(survey):
             return ""

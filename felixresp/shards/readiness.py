@@ -1,7 +1,8 @@
 """A node's answer to ``felixresp ping --live`` and ``--ready``.
 
-Once a node has been ready, the standbys that it starts for another node's sake do not
-count: one node's failure would take all the others out of service while they load.
+Once a node has been ready, the standbys that it starts in place of a failed node do not
+count. Otherwise one node's failure would take all the others out of service while they
+load.
 """
 
 from __future__ import annotations
@@ -15,12 +16,13 @@ from felixresp.shards.supervised import Role, Supervised
 from felixresp.storage.survey import Machine
 
 _POLL_S: Final = 0.02
-_PROBES_MAX: Final = 16  # The oldest gives way to a new one.
+_PROBES_MAX: Final = 16  # Beyond this many open probes, the oldest is cancelled.
 
 
 class Readiness:
-    """``needed`` returns the processes that belong on this node, and ``unreached`` the
-    other nodes that have yet to answer it."""
+    """Asks the children, and answers probes. ``needed`` returns the processes that
+    belong on this node, and ``unreached`` the other nodes that have yet to answer it.
+    """
 
     def __init__(
         self,
@@ -31,7 +33,9 @@ class Readiness:
         self._children = children
         self._needed = needed
         self._unreached = unreached
-        self._counted: set[Role] | None = None  # All, until the node has been ready.
+        # The children that count for readiness. None means all, until the node has been
+        # ready once. Afterwards only those count that have crashed.
+        self._counted: set[Role] | None = None
         self._probes: list[asyncio.Task[None]] = []
 
     def note_crash(self, role: Role) -> None:

@@ -38,12 +38,14 @@ def main(id_: int) -> int:
     child.settings.redirect_port += id_
     first_map = child.wait_for(lambda found: found.shard_or_clone(id_) is not None)
     shard = OwnShard(id_, child.secret, first_map)
+
     try:
         with asyncio.Runner(loop_factory=Loop) as runner:
             runner.run(_serve(child, shard))
     except app.StartError as error:
         log_line(str(error), "error")
         return DATA_UNUSABLE if isinstance(error, app.DataError) else 1
+
     if not stop_was_requested():
         child.tell("SHUTDOWN=1")
     return 0
@@ -57,8 +59,11 @@ async def _serve(child: Child, shard: OwnShard) -> None:
     folder = None if settings.store else _folder(Path(settings.dir), shard)
 
     def on_ready(server: Server) -> None:
+        # ``narrowed`` lets the shard drop the keys of other slots. Clear it only after
+        # a checkpoint without them, or the next start could find those keys and not be
+        # allowed to drop them.
         if folder and shard.narrowed and server.dataset.save() is None:
-            with suppress(OSError, Misplaced):  # Then the next start does it.
+            with suppress(OSError, Misplaced):  # On failure, the next start clears it.
                 set_narrowed(folder, narrowed=False)
         _Reporter(child, server, shard).report()
 
@@ -66,12 +71,15 @@ async def _serve(child: Child, shard: OwnShard) -> None:
 
 
 def _folder(directory: Path, shard: OwnShard) -> Path:
-    """Also notes whether the shard may drop keys. Raises StartError."""
+    """Return the shard's folder, and note whether a split allows it to drop keys.
+    Raises StartError."""
     folder = shard_directory(directory, shard.id)
-    # Without a map, only its supervisor knows that the directory has had data.
+    # A restarted shard must not start empty because its volume is gone. Without a map,
+    # only the supervisor knows that the directory has had data.
     if RESTARTED in os.environ and not (has_map(directory) or has_data(directory)):
         msg = f"{directory} has no data any more; mount its volume, or put it back"
         raise app.StartError(msg)
+
     try:
         identity = read_identity(folder)
     except Misplaced as error:
@@ -81,7 +89,10 @@ def _folder(directory: Path, shard: OwnShard) -> Path:
 
 
 def _tell_saved(child: Child, path: str) -> None:
-    """Raises CommandError. Each process that starts reads the ACL file itself."""
+    """Tell the supervisor which settings CONFIG REWRITE has saved. Raises CommandError.
+
+    A saved ACL file needs no message: each process that starts reads it itself.
+    """
     names = " ".join(child.settings.changed)
     if path == child.settings.file and not child.tell(f"{SAVED}={names}"):
         reason = "the file is written, but the supervisor does not answer"
@@ -114,6 +125,7 @@ class _Reporter:
         if shard.cross_slot_requests != self._cross_slot_requests:
             self._cross_slot_requests = shard.cross_slot_requests
             self._cross_slot_s = server.clock.wall_ms() // 1000
+
         report = Report(
             sum(map(server.dataset.keyspace.size, range(server.settings.databases))),
             round(rate),
@@ -125,7 +137,8 @@ class _Reporter:
         asyncio.get_running_loop().call_later(_REPORT_S, self.report)
 
     def _digest(self) -> str:
-        """Keyed with the secret, because passwords go into it."""
+        """Hash the settings and users that all shards should share. The hash includes
+        the secret, so that it gives no hint of the passwords."""
         settings = self._server.settings
         values = [
             settings.get(name)

@@ -53,22 +53,27 @@ class Supervised:
     ) -> None:
         """``module`` is what follows ``python -m``. A child that ``rejoins`` waits out
         trouble with the store that would fail a first start. Raises OSError."""
+
         self.name = name
         self.started_s = seconds()
         self.ready = False  # It accepts clients, if only to proxy them.
-        self.unready = STARTING  # As it last answered; empty once it has its data.
-        self.answers = 0
+        # Why it is not ready, as it last answered; empty once it has its data.
+        self.unready = STARTING
+        self.answers = 0  # How many liveness probes it has answered.
         self.owns = False  # It serves a shard, and is not just a standby.
         self.report: Report | None = None  # The newest one, until it is taken.
         self.asked_to_stop = False
         self.asks_for_shutdown = False
-        self.awaits_saves = False  # A router, from HOLD_POPS until POPS_HELD.
-        self.saved: list[str] | None = None  # By CONFIG REWRITE, until they are taken.
+        self.awaits_saves = False  # True for a router from HOLD_POPS until POPS_HELD.
+        # The settings that CONFIG REWRITE has saved, until the supervisor takes them.
+        self.saved: list[str] | None = None
+
         self._wake = wake
         self._has_reported = False
-        self._sent = b""  # The map that it has.
+        self._sent = b""  # The last map that was sent to it.
         self._watchdog_s = self._alive_s = inf
-        self._heard_s = inf  # Its last message, or the request to stop.
+        self._heard_s = inf  # When it last sent a message, or was asked to stop.
+
         self._channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._file = open(file_in_memory(), "wb", buffering=0)  # noqa: SIM115
         with theirs:
@@ -83,8 +88,10 @@ class Supervised:
                 stdin=subprocess.DEVNULL,
                 env=environment,
                 pass_fds=(*own, *listeners),
-                process_group=0,  # Ctrl-C is for the supervisor, which keeps the order.
+                # Only the supervisor gets Ctrl-C, and stops its children in order.
+                process_group=0,
             )
+
         self._channel.setblocking(False)
         asyncio.get_running_loop().add_reader(self._channel, self._read_messages)
 
@@ -102,7 +109,8 @@ class Supervised:
         write_launch(self._file.fileno(), launch)
 
     def hang_up(self) -> None:
-        """SIGHUP would end a child that has not set its handlers yet."""
+        """Pass SIGHUP on, unless the child has yet to set its handlers: the signal
+        would end it."""
         if self._has_reported:
             self._process.send_signal(signal.SIGHUP)
 
@@ -117,7 +125,8 @@ class Supervised:
             self._process.send_signal(signal.SIGTERM)
 
     def send_map(self, message: bytes) -> None:
-        """A child that does not read gets the newest map when it does again."""
+        """Send the map if it is new. If the child's socket is full, a later call sends
+        the newest map."""
         if message != self._sent:
             with suppress(OSError):
                 self._channel.send(message)
@@ -125,11 +134,13 @@ class Supervised:
 
     @property
     def can_answer(self) -> bool:
-        """Not while Python starts, nor after its end."""
+        """Whether the child can answer a probe: not while Python starts, nor after its
+        exit."""
         return self._has_reported and self._channel.fileno() >= 0
 
     def ask(self) -> None:
-        """Have it count up ``answers``, and update ``unready``."""
+        """Send a liveness probe. The answer counts up ``answers``, and updates
+        ``unready``."""
         if self.can_answer:
             with suppress(OSError):
                 self._channel.send(ASK_FOR_LIFE)
@@ -152,20 +163,23 @@ class Supervised:
                 message = self._channel.recv(MESSAGE_BYTES_MAX)
             except BlockingIOError:
                 return
-            except ConnectionResetError:  # It ended before it had read the last map.
+            except ConnectionResetError:  # The child exited with a map unread.
                 continue
             if not message:
                 self._close()
                 self._wake()
+
             self._heard_s = seconds()
-            if not message.startswith(ALIVE.encode()):  # Its thread may send that.
+            # ALIVE may come from the child's listening thread while its loop is
+            # blocked, so it does not reset the watchdog.
+            if not message.startswith(ALIVE.encode()):
                 self._alive_s, self._has_reported = seconds(), True
             for line in message.decode().split("\n"):
                 self._handle_line(line)
 
     def _handle_line(self, line: str) -> None:
         name, _, value = line.partition("=")
-        if line == ASK_FOR_MAP:  # Also after a restart in place.
+        if line == ASK_FOR_MAP:  # The child has started, or restarted in place.
             self._sent, self.owns, self._watchdog_s = b"", False, inf
             self.unready, self.answers = STARTING, self.answers + 1
             self._wake()

@@ -47,17 +47,24 @@ from felixresp.system.support import IS_LINUX, NO_SHARDS
 from felixresp.system.systemd import notify_ready, notify_stopping, ping_watchdog
 
 _SURVEY_S: Final = 0.2
-# After a gap in the surveys the other nodes only look dead, until they reconnect too.
+# After a longer gap in the surveys, the other nodes may only look dead until they have
+# reconnected too. So no shard is moved for _SETTLE_S.
 _GAP_S: Final = 1.5
 _SETTLE_S: Final = 3.0
-_HANDOVER_S: Final = 1.0  # New standbys wait so long for those of a node that leaves.
+# How long a handover may take. When a node leaves, the others wait this long before
+# they start new standbys.
+_HANDOVER_S: Final = 1.0
 _SUCCESSOR_S: Final = 4.0  # At a stop, a primary waits so long for a standby to start.
-_NAME_S: Final = 4.0  # A killed node's name is free after 3 s and its extra lease.
+# How long a start waits for its node name. A killed node's name is free after 3 s, plus
+# its lease's time above the minimum.
+_NAME_S: Final = 4.0
 _SAVES_S: Final = 1.0  # Timeout for a router's answer to HOLD_POPS.
 _LEAVE_S: Final = 0.5
-_HUNG_STOP: Final = 3  # Times hung-primary-ms: less than service managers wait.
+# A stopping child is killed after this many times hung-primary-ms of silence, which is
+# less than service managers wait.
+_HUNG_STOP: Final = 3
 _SAVE_TRIES: Final = 3
-# A child that ends sooner after its start is restarted with a growing delay.
+# A child that exits within this time of its start is restarted with a growing delay.
 _STEADY_S: Final = 10.0
 _DELAY_MAX_S: Final = 5.0
 _MODULES: Final = {
@@ -79,6 +86,7 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
     if not IS_LINUX:
         msg = f"{NO_SHARDS}; leave out --shards"
         raise InvalidSetting(msg)
+
     ping_watchdog(asyncio.get_running_loop())
     check_ports(settings, settings.shards)
     if settings.routers < 0:
@@ -96,6 +104,7 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
     watch_loop()
     collect_daily()
     answer_probes(_probed_addresses(settings, sockets), answer)
+
     try:
         for sock in sockets:
             sock.listen(backlog(settings))
@@ -109,8 +118,9 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
                 f"--shards {settings.shards} is only for an empty store: this one keeps"
                 f" its number of shards, {count}, until felixresp shards grow"
             )
+
         supervisor = Supervisor(settings, stored, sockets, here, survey)
-        set_unready("")  # From here on its children decide.
+        set_unready("")  # From here on, readiness depends on the children.
         await supervisor.run(announce)
     finally:
         unlink_unix_socket(settings, sockets)
@@ -118,7 +128,8 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
 
 
 async def _join(settings: Settings, stored: StoredMap) -> Machine:
-    """A node that was killed may still hold this one's name. Raises StoreError."""
+    """Register this node. Retry for a while if its name is taken, as a node that was
+    killed may still hold it. Raises StoreError."""
     host, port = _own_host(settings), settings.redirect_port
     until_s = seconds() + _NAME_S + settings.extra_lease_s
     while seconds() < until_s:
@@ -165,7 +176,8 @@ class Supervisor:
         here: Machine,
         survey: Survey,
     ) -> None:
-        # All of a node's processes must have one address, whichever PostgreSQL asks.
+        # All of a node's processes must announce one address, even if two PostgreSQL
+        # servers see the node at different ones.
         settings.announce_ip = settings.announce_ip or here.host
         self._settings = settings
         self._stored = stored
@@ -174,10 +186,13 @@ class Supervisor:
         self._survey = survey
         self._wanted = placement.wanted_here(survey, here)
         self._surveyed_s = self._settled_s = seconds()
+
         self._children: dict[Role, Supervised] = {}
-        self._delays: dict[Role, tuple[float, float]] = {}  # The length, and the end.
-        self._unusable: set[int] = set()  # Shards that have failed for their data.
+        # For each child that has failed: the delay of its restart, and when that ends.
+        self._delays: dict[Role, tuple[float, float]] = {}
+        self._unusable: set[int] = set()  # Shards that exited with DATA_UNUSABLE.
         self._woken = asyncio.Event()
+
         needs_tls = settings.tls_port and settings.store
         self._certificates = Certificates(settings) if needs_tls else None
         checks, ports = PeerChecks(self._certificates), ClientPorts(sockets, settings)
@@ -185,10 +200,13 @@ class Supervisor:
             checks, here, survey, self._woken.set, ports
         )
         self.readiness = Readiness(self._children, self._needed, reachability.awaited)
+
         self._is_settled = True
         self._ready = self._stopping = False
         self._stopped_s = 0.0
-        self._incoming: set[int] = set()  # At the stop: shards on their way here.
+        # During a stop: the shards whose primary belongs here, and that another node
+        # may be handing over right now.
+        self._incoming: set[int] = set()
         self._failure = ""
 
     async def run(self, announce: Callable[[str], object]) -> None:
@@ -199,6 +217,7 @@ class Supervisor:
             )
         loop.add_signal_handler(signal.SIGHUP, self._on_sighup)
         loop.add_signal_handler(signal.SIGCHLD, self._woken.set)
+
         async with asyncio.TaskGroup() as tasks:
             surveying = tasks.create_task(self._keep_surveying())
             checking = tasks.create_task(self._reachability.run())
@@ -213,7 +232,9 @@ class Supervisor:
                 self._woken.clear()
             surveying.cancel()
             checking.cancel()
-        # A quick stop falls between two surveys, and would hold the name for a lease.
+
+        # Tell the store that this node has left. A quick stop may fall between two
+        # surveys, and the node's name would then stay taken for a lease.
         with suppress(StoreError, TimeoutError):
             async with asyncio.timeout(_LEAVE_S):
                 await self._stored.renew(*self._here, alive=False)
@@ -228,11 +249,14 @@ class Supervisor:
                 for id_ in self._wanted
                 if placement.nodes_for(self._survey, id_)[:1] == [self._here]
             }
-            # A handover can take seconds, during which workers are to go on.
+
+            # Hold pops only if no other node can take over. A handover can take
+            # seconds, during which workers are to go on.
             if not self._can_hand_over():
                 for (kind, _), child in self._children.items():
                     if kind == "router" and child.ready:
                         child.hold_pops()
+
             log_line(reason, "info")
             set_unready(STOPPING)
             notify_stopping()
@@ -265,6 +289,7 @@ class Supervisor:
             if not self._stopping:
                 self._failure = str(error)
                 self._stop("another node has taken this one's name")
+
         survey, now_s = await self._stored.survey(), seconds()
         if now_s - self._surveyed_s > _GAP_S:
             self._settled_s = now_s + _SETTLE_S
@@ -273,9 +298,11 @@ class Supervisor:
         if is_settled := self._settled_s <= now_s:
             survey = await _update_homes(self._stored, survey)
         self._survey, self._surveyed_s, self._is_settled = survey, now_s, is_settled
+
         self._reachability.follow(survey)
         if unreachable := self._reachability.unreachable():
             await self._stored.report_unreachable(self._here, unreachable)
+
         reports = {}
         for id_, child in self._shards().items():
             if child.report is not None:
@@ -299,6 +326,7 @@ class Supervisor:
             if child.saved is not None:
                 self._take_saved(child.saved)
                 child.saved = None
+
         if self._stopping:
             self._stop_children()
         else:
@@ -306,17 +334,23 @@ class Supervisor:
                 self._stop_misplaced()
             self._start_missing()
             self.readiness.update()
+
         message = encode_map(placement.map_of(self._survey, self._here))
         for child in self._children.values():
             child.send_map(message)
 
     def _stop_children(self) -> None:
-        """While routers hold pops no shard stops, since a job may be saved in any.
-        Routers go last: they pass on the shards' last replies."""
+        """Stop the shards, and then the routers, which pass on the shards' last
+        replies.
+
+        First wait for the routers that hold pops: their workers may still be saving
+        popped jobs in any shard, and would lose them if that shard had stopped.
+        """
         children = self._children.values()
         awaits_saves = any(child.awaits_saves for child in children)
         if awaits_saves and seconds() < self._stopped_s + _SAVES_S:
             return
+
         for id_, child in self._shards().items():
             if not self._must_stay(id_, child):
                 child.stop()
@@ -330,8 +364,8 @@ class Supervisor:
         return live not in ([], [self._here]) and seconds() <= self._surveyed_s + _GAP_S
 
     def _must_stay(self, id_: int, child: Supervised) -> bool:
-        """At a stop, whether the shard would be left without a server. Its primary may
-        be handing it to this node right now."""
+        """At a stop, whether this process must run on for now, because its shard would
+        be left without a server. A standby may be getting the shard right now."""
         survey, here, now_s = self._survey, self._here, seconds()
         if not self._can_hand_over():
             return False
@@ -341,8 +375,9 @@ class Supervisor:
         return is_alone and now_s < self._stopped_s + _SUCCESSOR_S
 
     def _take_saved(self, names: Sequence[str]) -> None:
-        """Children start with what CONFIG REWRITE has saved, and with no other edit of
-        the file. PostgreSQL keeps the users and the shared settings itself."""
+        """Take the settings that CONFIG REWRITE has saved, for children that start
+        later. Other edits of the file are ignored. PostgreSQL keeps the users and the
+        shared settings itself."""
         settings = self._settings
         if settings.store:
             names = [name for name in names if SETTINGS[name].local]
@@ -358,7 +393,8 @@ class Supervisor:
             )
 
     def _ends_the_node(self, role: Role, child: Supervised, status: int) -> bool:
-        """A fault in one shard's data is no reason, unless no shard is left."""
+        """Whether a child's exit makes the whole node fail. A fault in one shard's data
+        does not, unless all shards have one at the start."""
         is_starting = not (self._ready or child.ready)
         if status != DATA_UNUSABLE:
             return status > 0 and (self._stopping or is_starting)
@@ -392,6 +428,8 @@ class Supervisor:
                     child.stop()
             elif placement.is_spare(survey, id_, here):
                 child.stop()
+
+        # Hand over one shard at a time.
         if not any(child.asked_to_stop for child in shards.values()):
             owned = [id_ for id_, child in shards.items() if child.owns]
             has_answered = self._reachability.has_answered
@@ -430,8 +468,9 @@ class Supervisor:
         return encode_launch(self._settings, self._stored.secret, self._listeners(kind))
 
     def _needed(self) -> list[Role]:
-        """For readiness. A shard that a split is making does not count, nor one whose
-        data is damaged or unreachable: it is so for every node."""
+        """The children that readiness waits for. A shard that a split is making does
+        not count, nor one whose data is damaged or unreachable: that affects every
+        node."""
         ids = self._wanted.intersection(self._survey.running)
         if len(self._unusable) < len(self._survey.shards):
             ids -= self._unusable
@@ -439,8 +478,8 @@ class Supervisor:
         return [("shard", id_) for id_ in sorted(ids)] + roles
 
     def _all_are_ready(self) -> bool:
-        """A shard that a split is making does not count, nor one that has failed while
-        others may serve."""
+        """Whether the node can announce its start. A shard that a split is making does
+        not count, nor one that has failed while others may serve."""
         roles = [("shard", id_) for id_ in self._wanted if id_ in self._survey.running]
         failed = [role for role in self._delays if role[0] == "shard"]
         if len(failed) < len(self._survey.shards):

@@ -59,8 +59,8 @@ class Outdated(Exception):
 
 
 class Clone:
-    """The coroutines raise Outdated, StoreError or one of PG_ERRORS. The caller keeps
-    the source's frames from being deleted."""
+    """Copies one shard. The coroutines raise Outdated, StoreError or one of PG_ERRORS.
+    The caller keeps the source's frames from being deleted."""
 
     def __init__(self, source: Link, target: Link) -> None:
         self.copied_bytes = 0
@@ -70,8 +70,8 @@ class Clone:
         self._last_record = "", b""
 
     async def make_tables(self, shard: Shard, secret: str) -> None:
-        """Replaces what an unfinished split has left: tables that never had a
-        primary."""
+        """Create the new shard's tables. Tables that never had a primary are left from
+        an unfinished split, and are replaced."""
         target = self._target
         await target.execute("begin")
         if await target.fetch(_HAS_TABLES):
@@ -87,7 +87,8 @@ class Clone:
         await target.execute("commit")
 
     async def begin_snapshot(self) -> None:
-        # A standby from an earlier attempt must not load a part of the records.
+        # Write all records in one transaction. A standby may be running from an earlier
+        # attempt, and must not load only a part of them.
         await self._target.execute("begin")
         await self._source.execute("begin isolation level repeatable read read only")
         self._next_seq = await self._checkpoint_seq()
@@ -101,7 +102,8 @@ class Clone:
         else:
             await self._source.execute("commit")
             await self._target.execute("commit")
-            await self._target.execute("analyze record")  # For the new shard's loads.
+            # Give the planner statistics before the new shard loads the records.
+            await self._target.execute("analyze record")
         return bool(rows)
 
     async def copy_frames(self) -> bool:
@@ -116,14 +118,15 @@ class Clone:
         return len(rows) == _ROWS or size >= _BYTES
 
     async def finish(self, seq: int, *, clean: bool) -> None:
-        """Copy the rest of a source that has no primary, and ``seq`` as its last
-        frame."""
+        """Copy the remaining frames, up to ``seq``, and the settings. The source must
+        have no primary any more."""
         await self._target.execute("begin")
         while await self.copy_frames():
             pass
         # A checkpoint may cover frames that its primary never got to write.
         if self._next_seq < max(seq + 1, await self._checkpoint_seq()):
             raise self._lacks_frames()
+
         if rows := await self._source.fetch(_SETTINGS):
             await self._put(_PUT_SETTINGS, rows)
         await self._target.execute(_END, seq, clean)

@@ -1,8 +1,8 @@
 """Grow a data directory whose node is stopped.
 
-Each new shard gets a folder with the records of its keys. Replacing the map is the
-split: until then the new folders count for nothing, and the next run replaces them. An
-old shard drops the keys that it gave away when it opens.
+Each new shard gets a folder with the records of its keys. The split takes effect when
+the map is replaced: until then the new folders are ignored, and the next run replaces
+them. An old shard drops the keys that it gave away when it opens.
 """
 
 from __future__ import annotations
@@ -43,17 +43,20 @@ from felixresp.storage.local.shards.shard_identity import IDENTITY_FILE, write_i
 from felixresp.storage.local.store import JournalStore
 
 _JOURNAL: Final = ("journal-[0-9]*[0-9]", "filling-[0-9]*[0-9]", "reached")
-# These belong to no value. A half drops the popped jobs of the other when it opens.
+# These tables belong to no key, so every new shard gets all of them. When it opens, a
+# shard drops the unconfirmed pops of other shards' keys.
 _SHARED_PARTS: Final = ("scripts", "transit")
 
 
 async def grow(
     directory: Path, count: int, say: Callable[[str], None], *, force: bool
 ) -> None:
-    """Raises StoreError, OSError."""
+    """Split the directory's shards until there are ``count``. Raises StoreError,
+    OSError."""
     if not (has_map(directory) or database_path(directory).exists()):
         msg = f"{directory} has no data; start a server there with --shards {count}"
         raise StoreError(msg)
+
     reports = await ShardFile(directory).read_reports()
     with ExitStack() as held:
         if sharded := has_map(directory):  # Otherwise the store locks the directory.
@@ -63,19 +66,26 @@ async def grow(
         found = finish_map_change(directory) if sharded else read_map(directory)
         old, shards = found.shards, even_shards(count)
         check_growth(old, reports, count, force=force)
+
         if len(old) < count:
             new, old_map = shards[len(old) if sharded else 0 :], ShardMap(old)
             for parent in old:
                 dests = [s for s in new if old_map.shard_at(s.first_slot) == parent]
                 with ExitStack() as reading:
                     store, keys = _open(shard_directory(directory, parent.id))
+                    # Without shards, the store holds the directory's lock, so it stays
+                    # open until the map is written.
                     (reading if sharded else held).callback(store.close)
                     _copy_keys(store, keys, directory, dests, say)
+
+            # Write the map only when all new folders are complete. After a crash in the
+            # other order, the old shards would drop keys that no new shard has.
             grown = MapFile(shards, found.store or new_store_id(), SPLIT)
             for dest in new:
                 write_identity(shard_folder(directory, dest.id), grown.identity(dest))
             write_map(directory, grown)
             finish_map_change(directory)
+
     if has_map(directory):
         _clean_up(directory, shards)
 
@@ -100,12 +110,14 @@ def _copy_keys(
 ) -> None:
     values = [value for database in keys.databases for value in database.values()]
     slots = [(key_slot(v.db, v.key), stream_key(v.number)) for v in values]
+
     for dest in dests:
         own = {at for slot, at in slots if dest.first_slot <= slot <= dest.last_slot}
         store, empty = _open(_new_folder(directory, dest.id))
         with closing(store), source.image.reader() as records:
             empty.ledger.know_number(keys.ledger.next_number - 1)
             missing = fill_store(store, empty.ledger.settings, _only(records, own))
+
         if missing:
             say(describe_missing(f"shard {dest.id}", missing))
         say(
@@ -132,9 +144,13 @@ def _new_folder(directory: Path, shard: int) -> Path:
     if names and NEW_FOLDER not in names:
         msg = f"{folder} has data that is not in the map; move it away"
         raise StoreError(msg)
+
+    # Make the marker durable before any data. Otherwise, after a crash, the next run
+    # would refuse the folder as unknown data.
     marker.touch()
     for path in (folder, directory):
         Disk().sync_directory(path)
+
     (folder / IDENTITY_FILE).unlink(missing_ok=True)
     _remove_data(folder)
     return folder
@@ -143,7 +159,9 @@ def _new_folder(directory: Path, shard: int) -> Path:
 def _clean_up(directory: Path, shards: Sequence[Shard]) -> None:
     """Finish what follows a new map, also after a run that was killed."""
     markers = [shard_folder(directory, shard.id) / NEW_FOLDER for shard in shards]
-    if markers[0].exists():  # Shard 0 is new: the directory had the data itself.
+    # Shard 0 is new only at the first split, when the directory itself had the data.
+    # Remove that data before the markers, or a crash in between would leave it there.
+    if markers[0].exists():
         _remove_data(directory)
         write_barrier(directory)
     for marker in markers:

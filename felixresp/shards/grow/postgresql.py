@@ -37,8 +37,11 @@ _RETRY_S: Final = 1.0
 async def grow(
     address: Address, count: int, place: str, say: Callable[[str], None], *, force: bool
 ) -> None:
-    """With a ``place``, the upper half of the ``count`` shards goes there; other new
-    shards stay where their data is. Raises StoreError."""
+    """Split shards until there are ``count``. Raises StoreError.
+
+    With a ``place``, the upper half of the ``count`` shards goes to that PostgreSQL;
+    other new shards stay where their data is.
+    """
     with closing(ShardTable(address.of_shard(0))) as table:
         survey = await table.survey()
         check_growth(survey.shards, await table.read_reports(), count, force=force)
@@ -51,7 +54,8 @@ async def grow(
 
 
 def place_of(url: str, store_url: str) -> str:
-    """Another PostgreSQL's URL as the map has it. Raises StoreError."""
+    """Return another PostgreSQL's URL as the map stores it, without the password.
+    Raises StoreError."""
     if _password(url) not in ("", _password(store_url)):
         msg = (
             "the map keeps no password: give the role one password in both databases,"
@@ -62,6 +66,7 @@ def place_of(url: str, store_url: str) -> str:
     if "sslpassword" in dict(parse_qsl(parts.query)):
         msg = "the map keeps no password: put sslpassword into a service file"
         raise StoreError(msg)
+
     credentials, _, hosts = parts.netloc.rpartition("@")
     user = credentials.partition(":")[0]
     options = [o for o in parts.query.split("&") if not o.startswith("password=")]
@@ -79,7 +84,8 @@ def _password(url: str) -> str:
 
 
 def _planned(old: Sequence[Shard], count: int, place: str) -> list[Shard]:
-    """By ID: the old shards, and the new ones with the slots that they begin with."""
+    """Return the old shards, and the new ones with the slots that they begin with, in
+    the order of their IDs."""
     shards = sorted(old)
     for id_ in range(len(old), count):
         moved = place if id_ >= count // 2 else ""
@@ -137,10 +143,13 @@ async def _split(
                 if not attempts_left or isinstance(error, Denied | DiskFull):
                     msg = f"{failure}; nothing is lost: run this again to continue"
                     raise StoreError(msg) from error
+
         await asyncio.sleep(_RETRY_S)
         with suppress(StoreError):
-            if len((await table.survey()).shards) > new.id:  # The commit went through.
+            # The split was committed despite the error.
+            if len((await table.survey()).shards) > new.id:
                 break
+
         say(f"{failure}; trying again")
     say(
         f"shard {parent.id} gave the slots {new.first_slot}-{new.last_slot} to shard"

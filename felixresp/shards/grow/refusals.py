@@ -16,13 +16,14 @@ _RECENT_S: Final = 3600
 def check_growth(
     shards: Sequence[Shard], reports: Mapping[int, Report], count: int, *, force: bool
 ) -> None:
-    """Raises StoreError."""
+    """Raise StoreError if the store cannot, or should not, grow to ``count`` shards."""
     if count < len(shards):
         msg = f"the store has {len(shards)} shards already, and shards are never merged"
         raise StoreError(msg)
     if sorted(s[:3] for s in shards) != [s[:3] for s in even_shards(len(shards))]:
         msg = "the shard map was edited: its slots are not those that growing gives"
         raise StoreError(msg)
+
     if len(shards) == 1 < count and 0 in reports and not force:
         ago_s = SystemClock().wall_ms() // 1000 - reports[0].cross_slot_s
         if ago_s < _RECENT_S:

@@ -2,8 +2,9 @@
 
 The shard is cloned, and the new shard's processes follow the clone as standbys. Then
 the primary stops and leaves the data to this process, which copies the last frames and
-changes the map. That commit is the split: whatever dies before it, nothing has
-happened. Afterwards each half drops the keys of the other when it opens.
+changes the map. The split takes effect with that commit: a crash of any process before
+it leaves the store as it was. Afterwards each half drops the keys of the other when it
+opens.
 """
 
 from __future__ import annotations
@@ -35,7 +36,9 @@ from felixresp.storage.postgresql.standby.last_polls import copy_polls
 
 _SILENCE_S: Final = 15.0
 _POLL_S: Final = 0.04
-_LOCK_S: Final = 10.0  # The session of a killed grow may still be in a statement.
+# How long to wait for a lock, which the session of a killed grow may hold until its
+# statement ends.
+_LOCK_S: Final = 10.0
 _READY_S: Final = 120.0  # For processes to start, besides the time to load the data.
 
 _SESSION: Final = {
@@ -56,14 +59,16 @@ _MACHINES: Final = "select count(*) from machine where seen > now() - interval '
 _PROCESSES: Final = """
 select id, ready and not leaving from node where seen > now() - interval '1.5 s'
 """
-# A takeover waits for this lock.
+# Locks the shard's row if no server owns the shard. A takeover waits for this lock.
 _TAKE: Final = f"""
 select epoch, seq, stopped_cleanly from partition
 where id = 0 and coalesce(node, '{SPLITTER}') = '{SPLITTER}' for update
 """
 _RELEASE: Final = "update partition set node = null where id = 0; commit"
-# The lock may be gone with its connection. But then a later primary has either left its
-# epoch in the map, or will read the new slots. A server without --shards leaves none.
+# Changes the map, unless a later primary has taken over, as it can if _TAKE's lock was
+# lost with its connection. Such a primary has either left its epoch in the map, or will
+# read the new slots. A server without --shards leaves no epoch there, so for shard 0
+# the table ``partition`` is checked too.
 _SPLIT: Final = f"""
 with halved as (
     update shard set last_slot = $4 - 1, split_to = null, split_place = null,
@@ -81,7 +86,8 @@ select $3, $4, $5, nullif($6, '') from halved returning id
 
 class _ToolLinks(Links):
     def next_name(self) -> str:
-        """No server's name: servers end the transactions of those that are dead."""
+        """Use a name that is not a server's. Servers would end the transactions of a
+        server without a heartbeat."""
         return GROW_NAME
 
 
@@ -90,8 +96,8 @@ def connect(address: Address) -> Link:
 
 
 class Split:
-    """``parent`` gives the slots of ``new`` away. The steps raise Outdated, StoreError
-    or one of PG_ERRORS; none may follow one that has failed."""
+    """One split, in which ``parent`` gives away the slots of ``new``. The steps raise
+    Outdated, StoreError or one of PG_ERRORS; none may follow one that has failed."""
 
     def __init__(self, address: Address, parent: Shard, new: Shard) -> None:
         self._parent, self._new = parent, new
@@ -106,6 +112,8 @@ class Split:
         await self.copy()
         await self.announce()
         epoch = await self.take_over()
+        # Change the map before the release. Otherwise a standby could take over with
+        # the old slots, and accept writes that the clone lacks.
         await self.commit(epoch)
         await self.release()
         await self.settle()
@@ -120,23 +128,30 @@ class Split:
         if last_slot != self._new.last_slot:
             msg = "the map has changed"
             raise Outdated(msg)
+
         expected = await read_expected(self._map, self._parent.id)
         await check_schema(self._source, expected)
         await allow_format_update(self._map)
         await self._map.execute(_CLEAR)
+
         await self._target.address.check(self._target)
         await _lock(self._target, split_locks.cloning(self._new.id))
         await self.clone.make_tables(self._new, await read_secret(self._map))
-        if self._new.place:  # The first node to start may be one on a copy.
+        # Record now which map the new shard belongs to. The first node to start it
+        # might be running on a copy of the map.
+        if self._new.place:
             await note_use(self._map.address, self._target.address)
 
     async def copy(self) -> None:
         began_s = seconds()
-        # Waits for a checkpoint that has deleted frames, but not committed yet.
+        # Keep checkpoints from deleting frames before the snapshot begins, or the clone
+        # could miss some. This waits for a checkpoint that has deleted frames, but not
+        # committed yet.
         await _lock(self._source, split_locks.KEEP_FRAMES)
         await self.clone.begin_snapshot()
         while await self.clone.copy_records():
-            await self._wanted_processes()  # Keeps that session alive.
+            # Only to keep the map's session from timing out.
+            await self._wanted_processes()
         while await self.clone.copy_frames():
             await self._wanted_processes()
         self._timeout_s = _READY_S + 10 * (seconds() - began_s)
@@ -151,32 +166,38 @@ class Split:
         )
 
     async def take_over(self) -> int:
-        """Have the primary stopped, and complete the clone. Returns its epoch.
-        Nobody takes the shard over until ``release``."""
+        """Have the primary stopped, and complete the clone. Returns the primary's
+        epoch. Nobody takes the shard over until ``release``."""
+        # ``stopping`` is the primary whose stop has been requested, if any.
         deadline_s, stopping = seconds() + self._timeout_s, None
         while True:
             behind = await self.clone.copy_frames()
             owner, _, _ = await read_primary(self._source)
             wanted = await self._wanted_processes()
+
             if owner == SPLITTER or (owner is None and not wanted):
                 if (epoch := await self._finish_clone()) is not None:
                     return epoch
-            elif (
-                stopping is not None and owner != stopping
-            ):  # Now it may lack a standby.
+            elif stopping is not None and owner != stopping:
+                # The primary has changed, and the new one may lack a standby. Withdraw
+                # the request.
                 stopping = None
                 await self._map.execute(_SET_CLONED, self._parent.id, False)
             elif not (stopping or behind) and owner and not await self._lagging(wanted):
                 stopping = owner
+                # Lock before the request. Otherwise the primary could stop first, and a
+                # standby would take over instead of this process.
                 await _lock(self._source, split_locks.HAND_OVER)
                 await self._map.execute(_SET_CLONED, self._parent.id, True)
+
             if seconds() > deadline_s:
                 raise await self._timeout_error(wanted)
             if not behind:
                 await asyncio.sleep(_POLL_S)
 
     async def _finish_clone(self) -> int | None:
-        """None if a server has taken the shard meanwhile."""
+        """Lock the shard and copy the rest. Returns its epoch, or None if a server has
+        taken it over meanwhile."""
         await self._source.execute(_BEGIN)
         for epoch, seq, clean in await self._source.fetch(_TAKE):
             await self.clone.finish(seq, clean=clean)
