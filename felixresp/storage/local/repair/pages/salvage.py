@@ -190,8 +190,8 @@ class Salvage:
         # in use before, or if it found it free (1) and it was free before.
         was_free = before.free_map()
         for number, free in enumerate(self._is_free):
-            contradicts = (free == 1) == bool(was_free[number])
-            self._is_disputed[number] = bool(free) and contradicts
+            lists_agree = (free == 1) == bool(was_free[number])
+            self._is_disputed[number] = bool(free) and lists_agree
 
         root = commit.meta.main.root
         is_root_disputed = root < count and self._is_disputed[root]
