@@ -153,7 +153,7 @@ def _probed_addresses(settings: Settings, sockets: Sequence[socket]) -> list[Any
     """The routers' addresses, and the redirect-port for a node without routers."""
     addresses, port = [sock.getsockname() for sock in sockets], settings.redirect_port
     for host in hosts(settings.bind) or ["0.0.0.0", "::"]:
-        with suppress(OSError):  # Then the shards say what is wrong.
+        with suppress(OSError):  # The shards report a host that does not resolve.
             addresses += [row[4] for row in getaddrinfo(host, port, type=SOCK_STREAM)]
     return addresses
 

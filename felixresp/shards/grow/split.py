@@ -112,8 +112,8 @@ class Split:
         await self.copy()
         await self.announce()
         epoch = await self.take_over()
-        # Change the map before the release. Otherwise a standby could take over with
-        # the old slots, and accept writes that the clone lacks.
+        # Change the map before the release. Otherwise a standby could take over first.
+        # The commit would then be refused, and the shard would have to be copied again.
         await self.commit(epoch)
         await self.release()
         await self.settle()
@@ -144,9 +144,9 @@ class Split:
 
     async def copy(self) -> None:
         began_s = seconds()
-        # Keep checkpoints from deleting frames before the snapshot begins, or the clone
-        # could miss some. This waits for a checkpoint that has deleted frames, but not
-        # committed yet.
+        # Lock before the snapshot begins. Otherwise a later checkpoint could delete
+        # frames that the clone needs. The lock waits for a checkpoint that has deleted
+        # frames, but not committed yet.
         await _lock(self._source, split_locks.KEEP_FRAMES)
         await self.clone.begin_snapshot()
         while await self.clone.copy_records():

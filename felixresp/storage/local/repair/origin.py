@@ -47,12 +47,12 @@ def refuse_foreign(folder: Path, commit: Commit) -> None:
         unknown = names - _OURS - empty
         refuse_unknown_tables(str(path), (name.decode("latin-1") for name in unknown))
 
-    # Most of the names are those of our tables.
+    # The database is ours if most of the names are those of our tables.
     if len(names & _OURS) > len(names) // 2 and (len(names) > 2 or commit.tables):
         return
 
-    # If the list of tables is intact, it must be empty. If it is damaged, go by the
-    # journal's files, or accept a file of zeros.
+    # Otherwise, an intact list of tables is ours only if it is empty. If the list is
+    # damaged, go by the journal's files, or accept a file of zeros.
     if commit.meta.is_valid and _has_counts(commit):
         is_ours = not names
     else:

@@ -61,7 +61,8 @@ class ExpectedShard(NamedTuple):
     epoch: int  # The epoch of its last primary.
     # Identifies the map's database; empty unless the shard is in another.
     database: str
-    pruned: int  # Its number of slots when it last reported having no other keys, or 0.
+    # From its last Report: its number of slots, or 0 if it may have had others' keys.
+    pruned: int
     use: MapUse | None  # None unless the shard is in another database.
 
 

@@ -85,7 +85,7 @@ class Follower:
 
         del following
         # Free the old keyspace now. It has reference cycles, and the next load would
-        # freeze them, so that they are never collected.
+        # freeze them, so that they might never be collected.
         gc.unfreeze()
         gc.collect()
         return None

@@ -228,8 +228,8 @@ def _search_commit(pages: Pages, known: Commit) -> Commit | None:
                 found = Commit(pages, Meta(free, main, 0, commit, is_valid=True))
                 found.meta = found.meta._replace(last_page=found.counted_pages() - 1)
 
-                # If the known commit has no readable tables, accept even a damaged one,
-                # as long as its pages add up to the file's size.
+                # If the known commit has no readable tables, accept the found one even
+                # if it is damaged, as long as its pages add up to the file's size.
                 fits = not known.tables and found.counted_pages() == pages.count
                 if commit >= max(known.free or [0]) and (fits or found.is_whole()):
                     return found

@@ -181,13 +181,13 @@ class Salvage:
     def _find_orphans(self, before: Commit) -> dict[str, list[int]]:
         """Return the orphans by table.
 
-        A page is *disputed* if two trees lead to it, or if the two commits disagree on
-        whether it is free. A disputed page counts as an orphan even if a tree leads to
-        it.
+        A page is *disputed* if it has two uses: the trees lead to it twice, or they
+        lead to it although it is surely free. Such a page counts as an orphan too.
         """
         commit, count = self._commit, self._pages.count
-        # The two free lists agree on a page if the last commit freed it (2) and it was
-        # in use before, or if it found it free (1) and it was free before.
+        # A page is surely free if the two commits' free lists agree: the last commit
+        # freed it (2) and it was in use before, or found it free (1) and it was free
+        # before. Mark each such page, since no tree should lead to it.
         was_free = before.free_map()
         for number, free in enumerate(self._is_free):
             lists_agree = (free == 1) == bool(was_free[number])

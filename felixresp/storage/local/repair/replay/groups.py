@@ -122,7 +122,7 @@ class DoubtfulGroups:
                 pass
 
     def _claim(self, group: Group, change: c.Delivered | c.Claimed) -> None:
-        """Give the entries to their consumer. If that is lost, they await
+        """Give the entries to their consumer. If the consumer is lost, they await
         redelivery."""
         if isinstance(change, c.Delivered):
             tallies = dict.fromkeys(change.ids, c.Tally(1, 1, change.now_ms))
