@@ -127,7 +127,7 @@ class OwnShard:
         self.last_slot = -1
         # This shard has all slots. It then runs a plain client's requests that would
         # fail with several shards, and only counts them.
-        self.alone = False
+        self.has_all_slots = False
         # With a directory: a split may have left keys of other shards in the files.
         self.narrowed = True
         self.cross_slot_requests = 0
@@ -136,7 +136,7 @@ class OwnShard:
 
     def take_slots(self, first_slot: int, last_slot: int) -> None:
         self.first_slot, self.last_slot = first_slot, last_slot
-        self.alone = last_slot - first_slot + 1 == SLOT_COUNT
+        self.has_all_slots = last_slot - first_slot + 1 == SLOT_COUNT
 
     def is_mapped(self) -> bool:
         """False while this is a clone that waits for the end of its split."""

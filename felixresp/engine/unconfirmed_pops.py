@@ -17,8 +17,9 @@ lose the element. Therefore the pop stays *unconfirmed* for a while:
 
 It ends in one of three ways, and each journals a PopsCleared:
 
-- Confirmed. The grace is over, and ``Committer._clear_pops`` forgets the pop. No reply
-  waits for that change, so a crash right afterwards may deliver the element twice.
+- Confirmed. The grace is over, and ``Committer._confirm_pops`` forgets the pop. No
+  reply waits for that change, so a crash right afterwards may deliver the element
+  twice.
 - Undone, by ``put_back``. When a connection closes, ``Server.forget`` passes the pops
   that were not sent, or that a router did not confirm, to ``Keyspace.return_claims``.
   After a restart or a failover, ``Keyspace.resume`` undoes all that are left.

@@ -202,7 +202,7 @@ class Dialer:
 
         sock = None
         if certificates is not None and is_local:
-            sock = connect_local(host, port, can_use_tls=certificates.suit_links)
+            sock = connect_local(host, port, can_use_tls=certificates.work_for_links)
 
         with ExitStack() as stack:
             if sock is not None:

@@ -163,7 +163,7 @@ class Dataset:
             shard.take_slots(row.first_slot, row.last_slot)
         else:
             shard.take_slots(slots.first, slots.last)
-        if shard.alone or (slots is not None and slots.pruned):
+        if shard.has_all_slots or (slots is not None and slots.pruned):
             return False
 
         pruning = self._pruning = Pruning(self.keyspace, shard, self._clock)
@@ -215,7 +215,7 @@ class Dataset:
 
     def _loaded_ahead(self) -> Keyspace | None:
         store = self.store
-        return store.loaded_ahead() if isinstance(store, SharedStore) else None
+        return store.take_standby_keyspace() if isinstance(store, SharedStore) else None
 
     @contextmanager
     def _reloading(self) -> Iterator[None]:

@@ -216,7 +216,7 @@ class Timers:
         soonest_ms = min(soonest_ms, keyspace.ledger.deadlines.soonest_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.sweeps.soonest_ms)
         soonest_ms = min(soonest_ms, waiters.deadlines.soonest_ms)
-        soonest_ms = min(soonest_ms, waiters.claims_due.soonest_ms)
+        soonest_ms = min(soonest_ms, waiters.retries_due.soonest_ms)
 
         expiry_ms = keyspace.next_expiry_ms()
         # Key expiries are in wall-clock time.
@@ -245,7 +245,7 @@ class Timers:
             ledger.deadlines.soonest_ms,
             ledger.sweeps.soonest_ms,
             waiters.deadlines.soonest_ms,
-            waiters.claims_due.soonest_ms,
+            waiters.retries_due.soonest_ms,
             self._idle_check_ms if self._server.settings.timeout else NEVER,
         )
 

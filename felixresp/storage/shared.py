@@ -87,7 +87,7 @@ class SharedStore(ABC):
         """Keep the heartbeats going although the event loop is blocked."""
 
     @abstractmethod
-    def loaded_ahead(self) -> Keyspace | None:
+    def take_standby_keyspace(self) -> Keyspace | None:
         """Hand over the keyspace that this server kept up to date as a standby, for the
         next ``open``. Returns None if there is none, or it was handed over before."""
 

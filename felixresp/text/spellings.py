@@ -30,7 +30,7 @@ def text_options(text: bytes) -> tuple[str | bytes, ...]:
     return ("TEXT", escaped, "TEXT", text) if escaped else ("TEXT", text)
 
 
-def kept_spelling(earlier: bytes | None, text: bytes) -> bytes:
+def other_spelling(earlier: bytes | None, text: bytes) -> bytes:
     """Return the escaped spelling to search for besides ``text``; empty for none.
 
     ``earlier`` is the request's previous TEXT. Normally the last TEXT replaces it, but

@@ -182,7 +182,7 @@ def test_a_read_that_finds_nothing_names_the_silent_shard(cluster, monkeypatch):
 
 def test_a_slow_shard_gets_its_turn_beside_a_backlog(cluster, monkeypatch):
     monkeypatch.setattr(health, "_DOWN_S", 2 * WAIT_S)
-    monkeypatch.setattr(reading, "_order", lambda _, ids: sorted(ids))
+    monkeypatch.setattr(reading, "_shard_order", lambda _, ids: sorted(ids))
     reader = with_both_links(cluster, last=0)
     make_groups(reader)
     reader.ask(f"XADD {KEYS[0]} 1-1 f v", f"XADD {KEYS[1]} 2-2 f v")
@@ -228,7 +228,7 @@ def test_what_a_late_shard_claims_is_not_lost(
     cluster, monkeypatch, mode, option, version, goes_back
 ):
     monkeypatch.setattr(dialer, "VERSION", version)
-    monkeypatch.setattr(reading, "_order", lambda _, ids: sorted(ids))
+    monkeypatch.setattr(reading, "_shard_order", lambda _, ids: sorted(ids))
     reader, other = with_both_links(cluster, last=0), cluster.connect()
     make_groups(reader, mode)
     reader.ask(f"XADD {KEYS[0]} 1-1 f v", f"XADD {KEYS[1]} 2-2 f v")

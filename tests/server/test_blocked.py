@@ -335,7 +335,7 @@ def test_a_dead_workers_claims_come_to_who_waits_for_them(
     [[_, [[id_, _, idle_ms, deliveries]]]] = waiter.read()
     assert (id_, deliveries) == (b"1-1", 1)
     assert idle_ms >= 100
-    assert running.look(lambda server: server.waiters.claims_due.next_ms()) is None
+    assert running.look(lambda server: server.waiters.retries_due.next_ms()) is None
 
 
 def test_a_claim_made_after_the_wait_began_comes_too(
@@ -344,7 +344,7 @@ def test_a_claim_made_after_the_wait_began_comes_too(
     worker = wait_in_group(running, "worker")
     patient = wait_to_claim(running, "patient", 500_000)
     hasty = wait_to_claim(running, "hasty", 50)
-    assert running.look(lambda server: server.waiters.claims_due.next_ms()) is None
+    assert running.look(lambda server: server.waiters.retries_due.next_ms()) is None
 
     client.call("XADD", "s", "1-1", "f", "v")
 
@@ -360,12 +360,12 @@ def test_who_stands_behind_one_that_left_gets_the_claim(
     client.call("XREADGROUP", "GROUP", "g", "dead", "STREAMS", "s", ">")
     first = wait_to_claim(running, "first", 500_000)
     second = wait_to_claim(running, "second", 500_000)
-    due_ms = running.look(lambda server: server.waiters.claims_due.next_ms())
+    due_ms = running.look(lambda server: server.waiters.retries_due.next_ms())
 
     first.close()
     running.until_blocked(1)
 
-    assert running.look(lambda server: server.waiters.claims_due.next_ms()) == due_ms
+    assert running.look(lambda server: server.waiters.retries_due.next_ms()) == due_ms
     client.call("XCLAIM", "s", "g", "dead", 0, "1-1", "IDLE", 500_000, "JUSTID")
     assert claims_of(second.read()) == [(b"1-1", 1)]
 
@@ -392,7 +392,7 @@ def test_a_paused_group_sets_no_timer_for_claims(
     client.call("XREADGROUP", "GROUP", "g", "dead", "STREAMS", "s", ">")
     client.call("XGROUP", "PAUSE", "s", "g")
     waiter = wait_to_claim(running, "alive", 1)
-    assert running.look(lambda server: server.waiters.claims_due.next_ms()) is None
+    assert running.look(lambda server: server.waiters.retries_due.next_ms()) is None
 
     client.call("XGROUP", "RESUME", "s", "g")
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from felixresp.cli.copy.paging import PAGE_BYTES, PAGE_FIRST, PAGE_MAX, next_count
 from felixresp.tools.queries.connection import Request, checked, packed
-from felixresp.tools.queries.endpoint import Endpoint, is_gone
+from felixresp.tools.queries.endpoint import Endpoint, is_deleted
 
 HASH, LIST, SET, ZSET = COLLECTIONS = b"hash", b"list", b"set", b"zset"
 _SCANS = {HASH: "HSCAN", SET: "SSCAN", ZSET: "ZSCAN"}
@@ -142,7 +142,7 @@ def read_collections(
 
     found = {}
     for key, reply, expire_ms in zip(counts, replies[::2], replies[1::2], strict=True):
-        if not is_gone(reply) and checked([reply, expire_ms])[1] != _MISSING:
+        if not is_deleted(reply) and checked([reply, expire_ms])[1] != _MISSING:
             page = _page(types[key], 0, counts[key], reply)
             found[key] = Collection(endpoint, key, types[key], expire_ms, page)
 

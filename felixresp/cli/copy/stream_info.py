@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from felixresp.cli.copy.paging import entry_pages
 from felixresp.client.errors import ReplyError, lacks_permission
 from felixresp.tools.queries.connection import Request, checked, packed
-from felixresp.tools.queries.endpoint import Endpoint, is_gone, is_unknown, pairs
+from felixresp.tools.queries.endpoint import Endpoint, is_deleted, is_unknown, pairs
 
 _STREAM_PREFIX = b"["  # A stream's fingerprint is JSON; that of other types is hex.
 _REDIS_COMMANDS = ("XINFO", "GROUPS"), ("XINFO", "STREAM"), ("PEXPIRETIME",)
@@ -219,7 +219,7 @@ def _facts(
 ) -> dict[bytes, StreamFacts]:
     found = {}
     for key, key_replies in zip(keys, replies, strict=True):
-        if any(map(is_gone, key_replies)):
+        if any(map(is_deleted, key_replies)):
             continue
         groups, stream, expire_ms = checked(key_replies[:3])
         facts = found[key] = _stream(pairs(stream), expire_ms, groups)
@@ -277,7 +277,7 @@ def _describe_groups(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> 
     replies = endpoint.ask_all([("XGROUP", "DESCRIBE", *pair) for pair in names])
 
     for (key, name), reply in zip(names, replies, strict=True):
-        if is_gone(reply):
+        if is_deleted(reply):
             continue
         description, facts = pairs(checked([reply])[0]), found[key].groups[name]
         facts.letters = description[b"dead-letters"]
@@ -296,7 +296,7 @@ def _read_key_rules(endpoint: Endpoint, key: bytes, name: bytes) -> bytes:
             f" {endpoint.name}: grant +xgroup|keys, then copy again"
         )
         raise ReplyError(msg)
-    return b"" if is_gone(reply) else bytes(checked([reply])[0])
+    return b"" if is_deleted(reply) else bytes(checked([reply])[0])
 
 
 def _count_finished(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> None:
@@ -318,7 +318,7 @@ def _count_finished(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> N
     replies = endpoint.ask_all(requests)
 
     for (*_, facts), *both in zip(with_lanes, replies[::2], replies[1::2], strict=True):
-        if not any(map(is_gone, both)):
+        if not any(map(is_deleted, both)):
             stream, counts = map(pairs, checked(both))
             facts.in_lanes = counts[b"lag"] - counts[b"owed"]
             unfinished = counts[b"backlog"] + counts[b"dead-letters"]

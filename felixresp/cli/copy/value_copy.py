@@ -17,7 +17,7 @@ from felixresp.cli.output.progress import Report
 from felixresp.client.errors import ReplyError
 from felixresp.engine.strings.hyperloglog import is_counter, without_count
 from felixresp.tools.queries.connection import Request, checked
-from felixresp.tools.queries.endpoint import Endpoint, is_gone
+from felixresp.tools.queries.endpoint import Endpoint, is_deleted
 
 _STRING = b"string"
 _NO_SUCH_KEY = -2  # PEXPIRETIME's reply for a key that has expired or been deleted.
@@ -161,7 +161,7 @@ def _read(
     dumps = endpoint.ask_all([("DUMP", key) for key in others])
     data |= zip(others, dumps, strict=True)
     expiries = endpoint.ask_all([("PEXPIRETIME", key) for key in keys])
-    checked([reply for reply in (*data.values(), *expiries) if not is_gone(reply)])
+    checked([reply for reply in (*data.values(), *expiries) if not is_deleted(reply)])
 
     return {
         key: _Value(types[key], data[key], expire_ms)

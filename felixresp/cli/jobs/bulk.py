@@ -78,7 +78,7 @@ def _perform(server: Client, action: Action) -> None:
             try:
                 server.run(step)
             except FatalError as error:
-                action.lose(str(error))
+                action.record_failure(str(error))
             terminal.show_progress(f"{number(action.done + action.gone)} of {total}")
     terminal.show_progress("")
 

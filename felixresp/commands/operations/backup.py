@@ -44,7 +44,7 @@ def backup(ctx: Context, args: Args) -> Answer:
 
 
 def _shard_ports(ctx: Context, own: OwnShard | None) -> Answer:
-    if own is None or own.alone:
+    if own is None or own.has_all_slots:
         return []
     return [ctx.settings.redirect_port - own.id + id_ for id_ in sorted(own.map.by_id)]
 

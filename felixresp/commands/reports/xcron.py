@@ -29,7 +29,7 @@ from felixresp.engine.scheduling.cron import Cron, run_now
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.unique import digest_of
 from felixresp.protocol.reply import Map, Reply
-from felixresp.text.spellings import has_text, kept_spelling
+from felixresp.text.spellings import has_text, other_spelling
 
 _RUN_ACTION = ((b"run", b"XCRON RUN <key> name"),)
 _ROW_WORK = 10
@@ -57,7 +57,7 @@ def overview(ctx: Context, args: Args) -> Answer | Unfinished:
                 options.count = read_count(args)
             case b"TEXT":
                 text = args.bytes()
-                options.text, options.escaped = text, kept_spelling(options.text, text)
+                options.text, options.escaped = text, other_spelling(options.text, text)
             case _:
                 raise CommandError(SYNTAX)
     return run_incrementally(_overview(ctx, options))

@@ -49,7 +49,7 @@ def check_slots(
     db = client.db if client.queued is None else _queued_db(client, command, request)
 
     # The only shard of a store counts what would fail with several shards.
-    only_counts = shard.alone and client.port_kind is not _CLUSTER
+    only_counts = shard.has_all_slots and client.port_kind is not _CLUSTER
     if only_counts and (client.queued is not None or command.keys is None):
         _count_router_refusal(ctx, shard, command, request)
 
@@ -169,7 +169,7 @@ class ScriptSlots:
 
 def break_rule(ctx: Context, shard: OwnShard, name: bytes, error: bytes) -> None:
     """Raise the error, or only count the request if this is the only shard."""
-    if not shard.alone:
+    if not shard.has_all_slots:
         raise CommandError(error)
     count(ctx, shard, name, error)
 
@@ -177,7 +177,7 @@ def break_rule(ctx: Context, shard: OwnShard, name: bytes, error: bytes) -> None
 def count(ctx: Context, shard: OwnShard, name: bytes, reason: bytes) -> None:
     """If this is the only shard, count a request that would fail or act differently
     with several. The first one of each command is logged."""
-    if not shard.alone:
+    if not shard.has_all_slots:
         return
     shard.cross_slot_requests += 1
     if name not in shard.logged and len(shard.logged) < _LOGGED_MAX:

@@ -27,7 +27,7 @@ _Handler = Callable[[Context, Args], Answer]
 def is_for_all_shards(ctx: Context) -> bool:
     """Whether a router has sent this request, for a command that covers all shards."""
     client = ctx.client
-    if client.shard is None or client.shard.alone or ctx.in_multi:
+    if client.shard is None or client.shard.has_all_slots or ctx.in_multi:
         return False
     return client.port_kind is PortKind.PLAIN
 

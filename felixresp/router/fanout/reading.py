@@ -88,7 +88,7 @@ def read_streams(client: Caller, request: list[bytes]) -> Operation:
     except CommandError as error:
         return replies.error(error.text)
 
-    order = _order(client, list(read.streams))
+    order = _shard_order(client, list(read.streams))
     # Ask shards without a primary last: a request for one is held for seconds.
     order.sort(key=lambda id_: not client.shards.map.by_id[id_].processes)
 
@@ -272,7 +272,7 @@ def _has_no_primary(call: Call) -> bool:
     return not call.sent and call.reply.startswith(b"-TRYAGAIN")
 
 
-def _order(client: Caller, ids: list[int]) -> list[int]:
+def _shard_order(client: Caller, ids: list[int]) -> list[int]:
     """The order in which to ask the shards: usually this node's first. Within the local
     and the remote shards, the first one changes with each read."""
     turn = client.notes.get("reads")

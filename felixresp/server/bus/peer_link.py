@@ -173,7 +173,9 @@ class PeerLink:
         async with asyncio.timeout(_CONNECT_S):
             certificates, sock = self._certificates, None
             if certificates is not None and self._is_local:
-                sock = connect_local(host, port, can_use_tls=certificates.suit_links)
+                sock = connect_local(
+                    host, port, can_use_tls=certificates.work_for_links
+                )
             if sock is not None:
                 connection = await asyncio.open_connection(sock=sock)
                 certificates = None

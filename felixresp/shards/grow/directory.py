@@ -116,7 +116,7 @@ def _copy_keys(
         store, empty = _open(_new_folder(directory, dest.id))
         with closing(store), source.image.reader() as records:
             empty.ledger.know_number(keys.ledger.next_number - 1)
-            missing = fill_store(store, empty.ledger.settings, _only(records, own))
+            missing = fill_store(store, empty.ledger.settings, _filtered(records, own))
 
         if missing:
             say(describe_missing(f"shard {dest.id}", missing))
@@ -126,7 +126,7 @@ def _copy_keys(
         )
 
 
-def _only(records: Reader, values: Collection[bytes]) -> Reader:
+def _filtered(records: Reader, values: Collection[bytes]) -> Reader:
     """The records under these values' numbers, and those that all shards need."""
 
     def fetch(part: str, prefix: bytes) -> Rows:

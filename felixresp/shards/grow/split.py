@@ -46,7 +46,7 @@ _SESSION: Final = {
     "idle_session_timeout": "5min",
     "idle_in_transaction_session_timeout": "5min",
 }
-_IMPATIENT: Final = "set idle_session_timeout = '20s'"
+_SHORT_IDLE_TIMEOUT: Final = "set idle_session_timeout = '20s'"
 _BEGIN: Final = "begin; set local idle_in_transaction_session_timeout = '5s'"
 
 _SLOTS: Final = "select first_slot, last_slot from shard where id = $1"
@@ -159,7 +159,7 @@ class Split:
     async def announce(self) -> None:
         """Have the supervisors start the new shard's processes."""
         for link in (self._map, self._source):
-            await link.execute(_IMPATIENT)
+            await link.execute(_SHORT_IDLE_TIMEOUT)
         await _lock(self._map, split_locks.SPLITTING)
         await self._map.execute(
             _ANNOUNCE, self._parent.id, self._new.id, self._new.place

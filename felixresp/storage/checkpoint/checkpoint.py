@@ -41,7 +41,7 @@ _SLICE = 400  # Records per slice: about a millisecond of work.
 _DROPPED_PER_SLICE = 4000  # Also about a millisecond of work.
 _RECORD_BYTES = 512  # This many bytes of a value count as one record of a slice.
 _CATCH_UP_SLICES = 10  # Slices read at once when the checkpoint is behind.
-_AHEAD = 64  # Slices that may wait for the writer.
+_QUEUED_SLICES_MAX = 64  # Slices that may wait for the writer.
 _PAUSE_S = 0.001
 _WAIT_S = 0.005  # The writer's wait for a slice.
 
@@ -149,12 +149,12 @@ class Checkpoint:
         if self._read_error is not None:
             raise self._read_error
 
-        # The writer has failed, so nothing will take the slices. give_back() marks
-        # their values dirty again.
+        # The writer has failed, so nothing will take the slices. restore_unstored()
+        # marks their values dirty again.
         if self.started and not self.running:
             self._slices.clear()
 
-        if not self._complete and len(self._slices) < _AHEAD:
+        if not self._complete and len(self._slices) < _QUEUED_SLICES_MAX:
             try:
                 self._read_slice()
             except Exception as error:
@@ -162,7 +162,7 @@ class Checkpoint:
                 # nor the next, so this one must never complete.
                 self._read_error = error
                 raise
-        return self._complete or len(self._slices) >= _AHEAD
+        return self._complete or len(self._slices) >= _QUEUED_SLICES_MAX
 
     def _read_slice(self) -> None:
         if self._dropped_values:
@@ -299,7 +299,7 @@ class Checkpoint:
 
         self._keyspace.ledger.cache.stored(stored)
 
-    def give_back(self) -> Sequence[tuple[int, bool]]:
+    def restore_unstored(self) -> Sequence[tuple[int, bool]]:
         """After a failed write, mark the values dirty again; return the dropped ones.
 
         The next checkpoint stores their state at that time, so data deleted meanwhile

@@ -161,7 +161,7 @@ class Checkpointer:
 
         if not checkpoint.failure.lacks_space:
             raise checkpoint.failure
-        self._dropped = checkpoint.give_back()
+        self._dropped = checkpoint.restore_unstored()
         self._image.renew()
         return False
 
@@ -393,7 +393,7 @@ class Checkpointer:
             # Do this before clearing _checkpoint. If it raises, no later checkpoint may
             # begin: it would lack these values, and yet discard the journal that has
             # them.
-            self._dropped = checkpoint.give_back()
+            self._dropped = checkpoint.restore_unstored()
 
         self._checkpoint = self._due_ms = None
         self._statistics.checkpoint_began_ms = -1

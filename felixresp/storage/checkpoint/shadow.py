@@ -61,10 +61,10 @@ class Shadow:
             ):
                 self._lists.append(value.value)
 
-    def give_back(self) -> Sequence[tuple[int, bool]]:
+    def restore_unstored(self) -> Sequence[tuple[int, bool]]:
         """Mark the values dirty again, because the primary's checkpoint was not stored.
         Return the dropped values, for the next one."""
-        return self._checkpoint.give_back()
+        return self._checkpoint.restore_unstored()
 
     def adopt(self, stored: Stored) -> list[Change]:
         """Take over the records of the primary's checkpoint, now that it is stored.

@@ -55,7 +55,10 @@ class JobChange:
 
     def run(self) -> RoundTrips[None]:
         """Make the change and all that follows it. Raises ReplyError if it is refused.
-        If the server stops replying after ``id`` is set, call ``ending.lose()``."""
+
+        If the server stops replying after ``id`` is set, call
+        ``ending.record_no_reply()``.
+        """
         changes = {
             "run": self._run_now,
             "retry": self._redrive if self.job.state == "dead" else self._run_now,

@@ -129,7 +129,7 @@ class Ending:
                 except ReplyError as error:
                     self.fail("parent", len(batch), str(error))
 
-    def lose(self, error: str) -> None:
+    def record_no_reply(self, error: str) -> None:
         """Note that the server has stopped replying."""
         for job in self._in_progress:
             if job.has_room:

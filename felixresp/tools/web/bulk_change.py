@@ -21,7 +21,7 @@ async def perform(server: Backend, action: Action, timeout_s: float = REPLY_S) -
         try:
             await server.run(step, timeout_s, is_change=True)
         except (SignedOut, Unreachable) as error:
-            action.lose(error_text(error))
+            action.record_failure(error_text(error))
 
 
 def result(action: Action, user: str) -> Flash:

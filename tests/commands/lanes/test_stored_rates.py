@@ -129,7 +129,7 @@ def test_a_delivery_during_a_checkpoint_counts_once(harness, rate) -> None:
 def test_the_windows_of_a_failed_checkpoint_are_in_the_next(harness, rate) -> None:
     jobs = three_a_second(harness, rate)
     work(jobs, 2)
-    Checkpoint(jobs.keyspace, None, None).give_back()
+    Checkpoint(jobs.keyspace, None, None).restore_unstored()
     jobs.restart(crash=False)
 
     assert work(jobs) == 1

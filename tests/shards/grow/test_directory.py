@@ -81,7 +81,7 @@ def grow(directory, count):
 @pytest.mark.parametrize(
     ("first", "step"),
     [
-        (1, "_only"),
+        (1, "_filtered"),
         (1, "write_map"),
         (1, "write_barrier"),
         (2, "write_map"),

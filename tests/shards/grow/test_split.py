@@ -76,7 +76,7 @@ def on_map(url, job):
 @pytest.fixture
 def store(database, monkeypatch):
     """The URL of a store with one shard, where a split may rest between its steps."""
-    monkeypatch.setattr("felixresp.shards.grow.split._IMPATIENT", "select")
+    monkeypatch.setattr("felixresp.shards.grow.split._SHORT_IDLE_TIMEOUT", "select")
     monkeypatch.setattr("felixresp.shards.grow.split._BEGIN", "begin")
     on_map(database, lambda table: table.create(1))
     return database

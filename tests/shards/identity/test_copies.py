@@ -124,13 +124,15 @@ def test_each_sign_of_a_copy_is_enough(postgres, database, monkeypatch):
         assert "in use at 127.0.0.2:7001" in refusal()
 
         async def reconnects_late(*arguments):
-            monkeypatch.setattr(map_copies, "_stranger", stranger)
+            monkeypatch.setattr(map_copies, "_foreign_process", stranger)
             found = await stranger(*arguments)
             await asyncio.to_thread(execute, database, MACHINE.format("+1 min"))
             return found
 
-        stranger = map_copies._stranger  # As after a restart of the first PostgreSQL.
-        monkeypatch.setattr(map_copies, "_stranger", reconnects_late)
+        stranger = (
+            map_copies._foreign_process
+        )  # As after a restart of the first PostgreSQL.
+        monkeypatch.setattr(map_copies, "_foreign_process", reconnects_late)
         open_store(database, away)
 
         # A tool has one survey, so it waits for the second PostgreSQL.

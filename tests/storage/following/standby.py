@@ -59,7 +59,7 @@ class Standby:
         store._join()
         store._takeover = takeover = store._take_over_now()
         fits = following.catch_up() and following.take_over(store.image, takeover.seq)
-        store._begun = following if fits else None
+        store._standby_recovery = following if fits else None
         harness.open(following.keyspace if fits else None)
         return fits
 

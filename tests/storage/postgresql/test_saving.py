@@ -44,7 +44,7 @@ def test_a_reload_ends_the_checkpoint_that_was_being_read(
 ) -> None:
     """Its transaction locks rows that the next one writes, and it has the old data."""
     monkeypatch.setattr(checkpoint, "_SLICE", 3)
-    monkeypatch.setattr(checkpoint, "_AHEAD", 1)
+    monkeypatch.setattr(checkpoint, "_QUEUED_SLICES_MAX", 1)
     harness = PostgresHarness(database, small(checkpoint_bytes=2**30))
     harness.open()
     for number in range(50):

@@ -34,7 +34,7 @@ def after_each_commit(monkeypatch: pytest.MonkeyPatch) -> Hook:
     """Makes every checkpoint large, and sets what happens between its commits."""
     monkeypatch.setattr(lmdb_writer, "_DIRTY_BYTES", 4 * PAGE)
     monkeypatch.setattr(checkpoint, "_SLICE", 3)
-    monkeypatch.setattr(checkpoint, "_AHEAD", 1)
+    monkeypatch.setattr(checkpoint, "_QUEUED_SLICES_MAX", 1)
     begin, calls = lmdb_writer.RowWriter._begin, []
 
     def begin_again(rows: lmdb_writer.RowWriter) -> None:

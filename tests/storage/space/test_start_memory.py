@@ -72,7 +72,7 @@ def test_a_start_needs_only_the_memory_of_what_it_keeps(
     write: Callable[[StoreHarness, bytes], None],
     kept: int,
 ) -> None:
-    monkeypatch.setattr(checkpoint, "_AHEAD", 2)
+    monkeypatch.setattr(checkpoint, "_QUEUED_SLICES_MAX", 2)
     count = 1600 if write is entries else 400
     for number in range(count):
         write(harness, b"%d" % number)

@@ -18,7 +18,7 @@ from felixresp.engine.groups.dlq.reasons import pattern_id
 from felixresp.engine.groups.lanes.fields import value_of
 from felixresp.engine.ledger import Ledger
 from felixresp.engine.streams.nodes import decode_fields
-from felixresp.text.spellings import has_text, kept_spelling
+from felixresp.text.spellings import has_text, other_spelling
 
 OPTIONS = frozenset(
     (
@@ -75,7 +75,7 @@ class Filters:
             self.until_ms = ledger.from_wall_clock(args.int())
         elif option == b"TEXT":
             text = args.bytes()
-            self.escaped = kept_spelling(self.text, text)
+            self.escaped = other_spelling(self.text, text)
             self.text = text
         elif option == b"TASK":
             self.task = args.bytes()

@@ -28,7 +28,7 @@ def xdoctor(ctx: Context, args: Args) -> Answer | Unfinished:
 def _report_steps(ctx: Context, names: list[bytes]) -> Steps:
     """Drive report(): run each request that it yields, and send it the reply."""
     shard = ctx.client.shard
-    is_partial = shard is not None and not shard.alone and not ctx.client.db
+    is_partial = shard is not None and not shard.has_all_slots and not ctx.client.db
     requests = report(names, is_one_shard=is_partial)
 
     try:

@@ -98,15 +98,15 @@ async def sign_of_copy(link: Link, schema: str, use: MapUse) -> str:
         return f"is used with the map in {url}"
     if use.time < time:
         return "has been used with a newer map than this node's"
-    if await _stranger(link, schema, use):
+    if await _foreign_process(link, schema, use):
         # Right after a restart or a failover of the map, no node has reconnected yet.
         await asyncio.sleep(_RECONNECT_S)
-        if stranger := await _stranger(link, schema, use):
+        if stranger := await _foreign_process(link, schema, use):
             return f"is in use at {stranger}, by a node that is not using this map"
     return ""
 
 
-async def _stranger(link: Link, schema: str, use: MapUse) -> str:
+async def _foreign_process(link: Link, schema: str, use: MapUse) -> str:
     """Return the address of one of the shard's live processes, if none of them belongs
     to a node that is alive in this map; otherwise an empty string."""
     with Links(use.address).temporary(_SILENCE_S) as map_link:

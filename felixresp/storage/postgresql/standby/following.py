@@ -159,7 +159,7 @@ class Following(Recovery):
         """Treat the shadow checkpoint, if any, as failed: its values become dirty
         again."""
         if self._shadow is not None:
-            self.dropped = self._shadow.give_back()
+            self.dropped = self._shadow.restore_unstored()
             self._shadow = self._replay.applied = None
 
     def _adopt_checkpoint(self) -> None:

@@ -96,12 +96,12 @@ class Action:
         if self.ending.parents:
             yield wake_parents(self.ending.parents)
 
-    def lose(self, error: str) -> None:
+    def record_failure(self, error: str) -> None:
         """Note that the current stream has failed, and which outcomes are unknown."""
         self.errors[self._current_key] = error
         self.unknown += self._unanswered
         self._unanswered = 0
-        self.ending.lose(error)
+        self.ending.record_no_reply(error)
 
     def _unlisted_steps(self) -> Iterator[RoundTrips[None]]:
         """Yield the steps for dead letters that the server selects by the filter."""
@@ -126,7 +126,7 @@ class Action:
         except ReplyError as error:
             if _IN_DOUBT not in str(error):
                 self._unanswered = 0
-            self.lose(str(error))
+            self.record_failure(str(error))
 
     def _change_dead(self, key: bytes, ids: list[bytes]) -> RoundTrips[None]:
         """Change these dead letters, and empty the list."""

@@ -97,7 +97,7 @@ async def apply(visit: Visit, change: JobChange) -> Flash:
     except Unreachable as error:
         if not change.id:
             return NO_REPLY
-        change.ending.lose(str(error))
+        change.ending.record_no_reply(str(error))
 
     if change.id:
         return _outcome(change)
