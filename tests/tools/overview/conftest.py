@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import shlex
-from importlib import import_module
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from redis import Redis
 
-from felixresp.cli.jobs.pausing import PAUSE, RESUME
+from felixresp.cli.subcommands import SUBCOMMANDS
 from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.reader import Reader
 
@@ -27,8 +26,7 @@ class Tools:
     def call(self, line, status=0):
         """What the command line prints, with single spaces."""
         tool, *words = shlex.split(line)
-        pausing = {"pause": PAUSE, "resume": RESUME}
-        run = (pausing.get(tool) or import_module(f"felixresp.cli.admin.{tool}")).run
+        run = SUBCOMMANDS[tool].load().run
         assert run([*words, "--url", self.url]) == status
         return " ".join("".join(self._capsys.readouterr()).split())
 
