@@ -18,7 +18,8 @@ from felixresp.slots import hash_slot
 
 FAIL_FAST: Final = b"felixresp-fail-fast"
 LIST_SHARDS: Final = b"felixresp-shards"
-# redis-py takes LOADING for a connection error, and so reads no further replies.
+# The prefix is LOADING on purpose: redis-py takes that for a connection error, and so
+# reads no further replies.
 SHARD_DOWN: Final = b"-LOADING shard %d is down\r\n"
 _SHARD_DOWN = re.compile(r"(LOADING )?shard \d+ is down")
 

@@ -65,7 +65,8 @@ class Supervised:
         self.asked_to_stop = False
         self.asks_for_shutdown = False
         self.awaits_saves = False  # True for a router from HOLD_POPS until POPS_HELD.
-        # The settings that CONFIG REWRITE has saved, until the supervisor takes them.
+        # The names of the settings that CONFIG REWRITE has saved, until the supervisor
+        # takes them.
         self.saved: list[str] | None = None
 
         self._wake = wake

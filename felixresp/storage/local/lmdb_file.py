@@ -552,9 +552,9 @@ class CheckpointFile:
         with self._writer(pause) as rows:
             image.write(rows, values, dropped)
             garbage_remains = rows.sweep()
-            # The state comes last, because it replaces the save point. If it were
-            # committed before other records, a crash could leave a partial checkpoint
-            # that counts as complete.
+            # The state comes last, because it overwrites the save point, which undoes
+            # an incomplete checkpoint after a crash. If the state were committed before
+            # other records, a partial checkpoint could count as complete.
             rows.put("state", STATE, records.encode_state(state))
         self.written_bytes = rows.put_bytes
         return garbage_remains

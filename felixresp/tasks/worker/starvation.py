@@ -12,7 +12,8 @@ import time
 from felixresp.tasks.execution import Delivery, Settlement
 from felixresp.tasks.worker.options import log
 
-# With this weight, the other jobs get an eighth of the running time.
+# With this weight, jobs that are told to wait again and again leave an eighth of the
+# running time to the other jobs.
 _OTHERS_WEIGHT = 7
 _FIRST_STEP_S = 0.05
 _DELAY_MAX_S = 300.0
