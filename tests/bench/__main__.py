@@ -86,6 +86,7 @@ def main() -> int:
     compared.add_argument("--rounds", type=int, default=5)
     compared.add_argument("--messages", type=int, default=50_000)
     compared.add_argument("--only", choices=goals.GOALS, nargs="+", default=())
+    compared.add_argument("--wheel", type=Path, help="to measure in the same rounds")
     loaded = runs.add_parser("loads", help="where felixresp wins and where it loses")
     loaded.add_argument("--only", choices=LOADS, nargs="+", default=LOADS)
     loaded.add_argument("--rounds", type=int, default=5)
@@ -112,7 +113,10 @@ def main() -> int:
     match options.run:
         case "goals":
             lines = goals.measure(
-                options.only, rounds=options.rounds, messages=options.messages
+                options.only,
+                rounds=options.rounds,
+                messages=options.messages,
+                wheel=options.wheel,
             )
         case "wake":
             lines = wake.measure(options.entries)

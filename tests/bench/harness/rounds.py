@@ -33,6 +33,7 @@ class Side:
     flags: tuple[str, ...] = ()
     peer: Peer | None = None
     is_plain: bool = False  # Runs as plain Python, even if the checkout is compiled.
+    wheel: Path | None = None  # Runs from this wheel, in place of the checkout.
 
     def start(self, directory: Path, wrapper: Sequence[str] = ()) -> ServerProcess:
         directory.mkdir(exist_ok=True)
@@ -41,8 +42,11 @@ class Side:
             return ServerProcess(command, ADDRESS)
         if self.peer:
             return self.peer.start(directory, *self.flags, wrapper=wrapper)
-        if self.is_plain:
-            _copy_sources(directory)
+        if self.is_plain or self.wheel:
+            if self.wheel:
+                shutil.unpack_archive(self.wheel, directory, "zip")
+            else:
+                _copy_sources(directory)
             # `python -m` prefers the package in its working directory.
             wrapper = [*wrapper, "env", "-C", str(directory)]
             directory /= "data"

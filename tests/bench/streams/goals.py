@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from statistics import median
 
 from tests.bench.harness.load import Shape
@@ -89,7 +90,11 @@ _COLUMNS = (  # and how wide they are
 
 
 def measure(
-    names: Sequence[str] = (), *, rounds: int = 5, messages: int = 50_000
+    names: Sequence[str] = (),
+    *,
+    rounds: int = 5,
+    messages: int = 50_000,
+    wheel: Path | None = None,
 ) -> Iterator[str]:
     """Lines of the table, each as soon as it is known."""
     yield f"{circumstances()}, {rounds} rounds of up to {messages} messages:"
@@ -100,16 +105,18 @@ def measure(
         goal = GOALS[name]
         shape = replace(goal.shape, messages=_share(goal.shape, messages))
         peers = peer_sides(*goal.peers)
-        sides = [*peers, BOUND, *goal.ours]
+        builds = [*goal.ours, *([replace(goal.ours[0], wheel=wheel)] if wheel else [])]
+        sides = [*peers, BOUND, *builds]
         found = in_turns(sides, shape, rounds, slow_disk=goal.slow_disk)
         peer, theirs = best_peer(found[: len(peers)], lambda runs: -median(rates(runs)))
         bound, *ours = found[len(peers) :]
         most = f"{median(_ratios(bound, theirs)):.2f}"
-        for side, runs in zip(goal.ours, ours, strict=True):
+        for side, runs in zip(builds, ours, strict=True):
             targets = OTHERS.get(side, (f"{goal.plain}", f"{goal.compiled}"))
             durable = [side.durable, f"{peer}: {goal.peers[0]}"]
             part = f"{median(_ratios(runs, bound)):.2f}"
             case = f"{name}, plain" if side.is_plain else name
+            case += ", wheel" if side.wheel else ""
             yield _row([case, *durable, *targets, most, *_compared(runs, theirs), part])
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
 
-from tests.bench.harness.rounds import running
+from tests.bench.harness.rounds import _copy_sources, running
 from tests.bench.streams import goals
 from tests.support.needs import REFERENCE_REDIS, needs
 
@@ -30,3 +31,17 @@ def test_the_plain_side_runs_no_compiled_module() -> None:
 
     assert any("plain Python" in line for line in server.lines)
     assert not [path for path in mapped if Path(path).match("felixresp*/*.so")]
+
+
+@pytest.mark.long
+def test_a_wheel_runs_in_place_of_the_checkout(tmp_path: Path) -> None:
+    sources = tmp_path / "sources"
+    _copy_sources(sources)
+    main = sources / "felixresp/__main__.py"
+    main.write_text(f"open({str(tmp_path / 'ran')!r}, 'w').close()\n{main.read_text()}")
+    wheel = Path(shutil.make_archive(str(tmp_path / "wheel"), "zip", sources))
+
+    lines = list(goals.measure(["XADD 1"], rounds=1, messages=200, wheel=wheel))
+
+    assert lines[-1].startswith("| XADD 1, wheel ")
+    assert (tmp_path / "ran").exists()
