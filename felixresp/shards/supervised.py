@@ -56,11 +56,11 @@ class Supervised:
 
         self.name = name
         self.started_s = seconds()
-        self.ready = False  # It accepts clients, if only to proxy them.
+        self.ready = False  # The process accepts clients, if only to proxy them.
         # Why it is not ready, as it last answered; empty once it has its data.
         self.unready = STARTING
         self.answers = 0  # How many liveness probes it has answered.
-        self.owns = False  # It serves a shard, and is not just a standby.
+        self.owns = False  # The process serves a shard, and is not just a standby.
         self.report: Report | None = None  # The newest one, until it is taken.
         self.asked_to_stop = False
         self.asks_for_shutdown = False

@@ -83,7 +83,7 @@ class Survey(NamedTuple):
 class StoredMap(Protocol):
     """A store's shard map. The coroutines raise StoreError."""
 
-    place: str  # For messages.
+    place: str  # How messages name the store.
     secret: str  # Known after ``create``.
 
     async def create(self, count: int, *, is_target: bool = False) -> None:

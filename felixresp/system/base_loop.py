@@ -9,7 +9,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
-_ACCEPT_FAILED: Final = "socket.accept() out of system resource"  # In asyncio's words.
+# This is the text of asyncio's own message.
+_ACCEPT_FAILED: Final = "socket.accept() out of system resource"
 _LOG_INTERVAL_S: Final = 60
 
 

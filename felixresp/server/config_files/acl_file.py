@@ -22,7 +22,7 @@ from felixresp.log import log_line
 from felixresp.server.config_files.atomic_write import replace_file
 from felixresp.server.config_files.decoding import DecodeError, decoded, problem
 
-_MODE = 0o600  # For a new file.
+_MODE = 0o600  # The permissions of a new ACL file.
 
 
 class UsersFileError(Exception):

@@ -30,7 +30,7 @@ from felixresp.storage.postgresql.shards.shard_table import (
 from felixresp.storage.survey import Survey
 from felixresp.system.out_of_memory import describe_error
 
-_ATTEMPTS: Final = 5  # For each split.
+_ATTEMPTS: Final = 5  # How often each split is tried.
 _RETRY_S: Final = 1.0
 
 

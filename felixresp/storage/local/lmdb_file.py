@@ -151,7 +151,8 @@ class CheckpointFile:
     def __init__(self, directory: Path, disk: Disk | None = None) -> None:
         self._directory = directory
         self._path = directory / _FOLDER
-        self._file = database_path(directory).resolve()  # It may be a symlink.
+        # The database file may be a symlink.
+        self._file = database_path(directory).resolve()
         self._disk = disk or Disk()
         self._writing = Lock()
 

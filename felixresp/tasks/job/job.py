@@ -413,7 +413,7 @@ class Job(Generic[R_co]):
         while found.state == "dead":
             if self._discard(found):
                 return True
-            found = self._check_ended()  # It was redriven, or discarded already.
+            found = self._check_ended()  # The job was redriven, or discarded already.
 
         if not has_failed:
             return True

@@ -18,7 +18,8 @@ class StepNames:
     """Checks that the names of a run's steps are unique. Not thread-safe."""
 
     def __init__(self) -> None:
-        self.used: dict[str, None] = {}  # In the order of their calls.
+        # The steps' names, in the order of their calls.
+        self.used: dict[str, None] = {}
         self._nested: dict[str, list[str]] = defaultdict(list)  # By the outer step.
         # The steps that may be called again, with their callers, and the reverse.
         self._callers: dict[str, Caller] = {}

@@ -70,8 +70,8 @@ def install(folder: Path, database: Path, segment: int, report: str) -> Path:
     _replace(database, target, model)
 
     # Delete the old segments only after the rename, as the old database needs them.
-    # They must go: a server would recycle them, and so overwrite the kept files, which
-    # are hard links to them.
+    # The segments must go: a server would recycle them, and so overwrite the kept
+    # files, which are hard links to them.
     for path in segments:
         path.unlink()
     sync_directory(folder)

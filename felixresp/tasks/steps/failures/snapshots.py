@@ -249,8 +249,9 @@ def rebuild(
     """Return the snapshot of an object, with these values of its fields."""
     body: dict[str, Any] = {}
     if classes := loaded_classes(description["class"], object):
-        body["__class__"] = kind = classes[-1]  # For ``isinstance``.
-        if dataclasses.is_dataclass(kind):  # For ``asdict``.
+        # ``isinstance`` checks ``__class__`` too.
+        body["__class__"] = kind = classes[-1]
+        if dataclasses.is_dataclass(kind):  # ``asdict`` needs the dataclass's fields.
             body["__dataclass_fields__"] = kind.__dataclass_fields__
     return type("Snapshot", (_Snapshot,), body)(description, values, refuse)
 

@@ -46,14 +46,16 @@ class Process:
         self._options = options
         self._preloader = preloader
         self._on_report = on_report
-        self.is_isolated = is_isolated  # It runs one job at a time, and only on demand.
+        # An isolated process runs one job at a time, and only on demand.
+        self.is_isolated = is_isolated
         self.jobs: dict[int, ipc.Assignment] = {}  # By slot.
         # The outcomes of the jobs that are running their failure hooks, by slot.
         self.failed: dict[int, ipc.Finished] = {}
 
         self.has_loaded = False
-        self.is_ready = False  # It has loaded the application, and has not ended.
-        self.is_recycled = False  # It gets no more jobs.
+        # The process has loaded the application, and has not ended.
+        self.is_ready = False
+        self.is_recycled = False  # A recycled process gets no more jobs.
         self.is_ending = False  # The supervisor is ending it, through no job's fault.
         self.began = self.idle_since = time.monotonic()
 

@@ -58,7 +58,7 @@ class Row:
 @dataclass(slots=True)
 class Timeline:
     ended: int
-    is_over: bool  # It ends with the job's death or success, and not now.
+    is_over: bool  # The timeline ends with the job's death or success, and not now.
     parts: dict[str, list[Row]] = field(default_factory=dict)  # By their headings.
     notes: list[str] = field(default_factory=list)  # What the timeline leaves out.
 
