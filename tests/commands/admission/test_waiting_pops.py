@@ -16,9 +16,12 @@ from tests.support.memory_store import MemoryStore
 def test_workers_wait_through_a_router_until_memory_is_free(line):
     with Cluster(maxmemory=1_000_000) as cluster:
         operator, early, late = (cluster.connect() for _ in range(3))
+        owner = cluster.shards[1]  # The shard of q.
         early.post("BLPOP q 0")
+        owner.until_blocked(1)
         operator.ask("SETRANGE {q}other 2000000 x", "RPUSH q a b c")
         late.post("BLMOVE q {q}taken LEFT LEFT 0")
+        owner.until_blocked(2)
         assert operator.ask("BLPOP q 0.15", "LLEN q") == [b"*-1\r\n", b":3\r\n"]
 
         operator.one(line)
