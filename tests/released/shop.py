@@ -10,9 +10,12 @@ import asyncio
 import os
 import sqlite3
 import time
-from datetime import timedelta
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta
 from pathlib import Path
 from uuid import UUID
+
+from pydantic import SecretStr
 
 from felixresp.tasks import App, ChildFailed, Retry, current_job
 
@@ -278,3 +281,34 @@ def hook(customer: str, n: int) -> None:
 
 def send_hook(customer: str, n: int):
     return hook.using(key=customer).enqueue(customer, n)
+
+
+# --- Since 0.10.0.
+
+
+@app.task
+def aliased() -> None:
+    """Waits for a signal that has the name of a later step."""
+    job = current_job()
+    job.wait_for("first", bool, timeout=YEAR, signal="go")
+    job.step("go", note, "aliased ends")
+
+
+@app.task
+def deposit() -> None:
+    current_job().step("deposit", note, "pooled pays")
+
+
+@app.task
+def pooled() -> None:
+    """Suspended after a step that was stored in a thread pool."""
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(deposit if RECORDING else deposit.__wrapped__).result()
+    current_job().wait_for("go", bool, timeout=YEAR)
+    note("pooled ends")
+
+
+@app.task(queue="parts")
+def report(token: SecretStr, at: datetime) -> None:
+    """Waits with `key=True`, a value of `unique`, a secret and a time with a zone."""
+    note(f"report {token.get_secret_value()} {at.isoformat()}")

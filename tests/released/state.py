@@ -19,7 +19,7 @@ _POLL_OF_LANES = "XREADGROUP GROUP lanes erin COUNT 9 STREAMS keyed >"
 FULL_RULES = "block", "keep", "discard-old"  # Of dead-letters-full.
 _PARTS = "saved", "journaled"  # In a checkpoint, and only in the journal.
 # How the lines of `deliveries` begin.
-DELIVERIES = _POLL_OF_LANES, "saved-", "journaled-", "rated "
+DELIVERIES = _POLL_OF_LANES, "saved-", "journaled-", "rated ", "crowd delivers"
 
 
 def state(wire: Wire, release: Path) -> Iterator[str]:
@@ -44,6 +44,10 @@ def state(wire: Wire, release: Path) -> Iterator[str]:
             yield f"{part}-reset has chosen {sorted(told[b'chosen-settings'])}"
         if wire.call("EXISTS", f"{part}-named"):  # Since 0.7.0.
             yield from _once_and_history(wire, f"{part}-named")
+    if wire.call("EXISTS", "crowd"):  # Since 0.10.0.
+        rules = wire.call("XGROUP", "KEYS", "crowd", "g", "RULES").split()
+        yield from (f"crowd has the rule {rule}" for rule in rules)
+        yield f"crowd has {len(rules)} rules"
     for command in _commands():
         yield from ask(wire, command)
 
@@ -54,6 +58,8 @@ def deliveries(wire: Wire) -> Iterator[str]:
     if wire.call("EXISTS", "rated"):  # Since 0.5.0.
         for group in ("all", "each"):
             yield f"rated {group} delivers {_poll(wire, 'rated', group)}"
+    if wire.call("EXISTS", "crowd"):  # Since 0.10.0.
+        yield f"crowd delivers {sorted(_poll(wire, 'crowd'))}"
     for part in _PARTS:
         if wire.call("EXISTS", f"{part}-spared"):  # Since 0.5.0.
             yield from _dead_letters(wire, part)

@@ -70,6 +70,7 @@ def test_a_recorded_store_opens_whole(version, tmp_path):
         expected_lines(store)
     )
     assert "saved-rules delivers [b'3-0', b'4-0']" in expected_lines(store)
+    assert "crowd delivers [b'2-0', b'3-0', b'4-0']" in expected_lines(store)
     check_that_it_opens_whole(store, tmp_path, load(store, tmp_path, ""))
 
 

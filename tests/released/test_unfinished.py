@@ -38,6 +38,7 @@ BEGUN = {
     "0.7.0": ["order 1 pays", "order 2 pays"],
     "0.8.0": ["limited waits in 1"],
     "0.9.0": ["hook 1 of bob"],
+    "0.10.0": ["pooled pays"],
 }
 FINISHED = {
     "0.4.0": ["approved by ann", "celery waited", "mail to bob", "total 30"],
@@ -52,13 +53,14 @@ FINISHED = {
     "0.7.0": ["order 2 ends"],
     "0.8.0": ["limited ends in 1", "label 7", "starter ends with label-7"],
     "0.9.0": ["hook 2 of bob", "hook 1 of ann", "hook 2 of ann"],
+    "0.10.0": ["aliased ends", "pooled ends", "report s3 2027-07-01T09:00:00+02:00"],
 }
 SUSPENDED = (
     *("saga", "parallel", "parent", "joined"),
-    *("patient", "again", "detour", "order", "starter"),
+    *("patient", "again", "detour", "order", "starter", "aliased", "pooled"),
 )
 STATUSES = {
-    **dict.fromkeys((*SUSPENDED, "advised", "limited", "hook"), "SUCCESSFUL"),
+    **dict.fromkeys((*SUSPENDED, "advised", "limited", "hook", "report"), "SUCCESSFUL"),
     "hang": "CANCELLED",
     "code": "FAILED",
 }

@@ -35,6 +35,7 @@ def fill(wire: Wire, url: str) -> None:
     _once_and_history(wire, "saved")
     _shared_nodes(wire, "saved")
     _key_rules(wire, "saved")
+    _many_key_rules(wire)
     _large_entries(wire, dice)
     _do(wire, "XADD once IDMP producer order-1 * f v")
     _do(wire, "SETBIT bits 1000 1")
@@ -49,6 +50,7 @@ def fill(wire: Wire, url: str) -> None:
     _once_and_history(wire, "journaled")
     _shared_nodes(wire, "journaled")
     _key_rules(wire, "journaled")
+    _change_single_key_rules(wire)
 
 
 def fill_rates(wire: Wire) -> None:
@@ -276,6 +278,30 @@ def _key_rules(wire: Wire, part: str) -> None:
     _do(wire, f"XGROUP LIMITKEY {key} g own INFLIGHT 3 RATE 2")
     for number, name in enumerate((binary, "timed", "own", "own", "own"), 1):
         _do(wire, f"XADD {key} {number}-0 key", name)
+
+
+def _many_key_rules(wire: Wire) -> None:
+    """A group with over 16 KiB of key rules, and with jobs of five of these keys."""
+    _group(wire, "crowd", "key-field key")
+    for number in range(700):
+        _do(wire, f"XGROUP PAUSEKEY crowd g {_customer(number)}")
+    assert len(_do(wire, "XGROUP KEYS crowd g RULES")) > 16 * 1024
+    for at, number in enumerate((0, 1, 2, 2, 2, 3, 700), 1):
+        _do(wire, f"XADD crowd {at}-0 key {_customer(number)}")
+
+
+def _change_single_key_rules(wire: Wire) -> None:
+    """Each of these journals only the rule that it removes, changes or adds."""
+    _do(wire, f"XGROUP RESUMEKEY crowd g {_customer(1)}")
+    _do(wire, f"XGROUP LIMITKEY crowd g {_customer(2)} INFLIGHT 2")
+    _do(wire, f"XGROUP RESUMEKEY crowd g {_customer(2)}")
+    _do(wire, f"XGROUP RESUMEKEY crowd g {_customer(3)}")
+    _do(wire, f"XGROUP PAUSEKEY crowd g {_customer(3)} FOR {3 * DECADE_MS}")
+    _do(wire, f"XGROUP PAUSEKEY crowd g {_customer(700)}")
+
+
+def _customer(number: int) -> str:
+    return f"customer-{number:012}"
 
 
 def _shared_nodes(wire: Wire, part: str) -> None:

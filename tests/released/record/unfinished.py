@@ -11,9 +11,13 @@ import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
+from zoneinfo import ZoneInfo
+
+from pydantic import SecretStr
 
 from felixresp import __version__
 from felixresp.tasks import KeyStatus, outbox_sql
@@ -42,6 +46,7 @@ def write_unfinished(archive: Path) -> None:
         Wire(server.port) as wire,
         closing(sqlite3.connect(directory / "shop.db")) as database,
         patch.dict(os.environ, SHOP_URL=server.url, SHOP_RECORDING="1"),
+        patch.dict(os.environ, FELIXRESP_POOL_CALLS="shared"),
     ):
         database.execute(outbox_sql("sqlite"))
         shop = runpy.run_path(str(HERE / "shop.py"), run_name="shop")
@@ -87,6 +92,9 @@ def _enqueue(shop: dict[str, Any], directory: Path) -> dict[str, Any]:
     shop["send_hook"]("ann", 1)
     jobs["hook"] = shop["send_hook"]("ann", 2)
     shop["send_hook"]("bob", 1)
+    at = datetime(2027, 7, 1, 9, tzinfo=ZoneInfo("Europe/Berlin"))
+    report = shop["report"].using(key=True, unique="product-42")
+    jobs["report"] = report.enqueue(SecretStr("s3"), at)
     return jobs
 
 
