@@ -31,7 +31,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: dashboard
-          image: registry.example/felixresp:0.10.0
+          image: registry.example/felixresp:0.11.0
           # It has no password of its own. Behind an Ingress, add --public-url.
           args: [web, "redis://felixresp:6379", "--listen=*", --require-sign-in]
           ports:
