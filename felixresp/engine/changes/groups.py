@@ -211,7 +211,7 @@ class Refunded:
     MUST_WAIT: ClassVar[bool] = False
     WAKES: ClassVar[bool] = False
     WATCHED: ClassVar[bool] = False
-    # Journaled as a Lapsed without entries, which older releases apply to no effect.
+    # Journaled as a Lapsed without entries: see skippable_codec.py.
     KIND: ClassVar[int] = 23
     event: ClassVar[bytes] = b""
 
@@ -226,7 +226,7 @@ class WindowsShifted:
     MUST_WAIT: ClassVar[bool] = False
     WAKES: ClassVar[bool] = False
     WATCHED: ClassVar[bool] = False
-    # Journaled as a Lapsed without entries, which older releases apply to no effect.
+    # Journaled as a Lapsed without entries: see skippable_codec.py.
     KIND: ClassVar[int] = 23
     event: ClassVar[bytes] = b""
 
@@ -304,7 +304,7 @@ class KeyRuleChanged:
     MUST_WAIT: ClassVar[bool] = True
     WAKES: ClassVar[bool] = False  # A Ready change follows, which wakes readers.
     WATCHED: ClassVar[bool] = False
-    # Journaled as a Lapsed without entries, which older releases apply to no effect.
+    # Journaled as a Lapsed without entries: see skippable_codec.py.
     KIND: ClassVar[int] = 23
     event: ClassVar[bytes] = b""
 

@@ -307,7 +307,7 @@ class Charged:
     MUST_WAIT: ClassVar[bool] = False
     WAKES: ClassVar[bool] = False
     WATCHED: ClassVar[bool] = False
-    # Journaled as a Lapsed without entries, which older releases apply to no effect.
+    # Journaled as a Lapsed without entries: see skippable_codec.py.
     KIND: ClassVar[int] = 23
     event: ClassVar[bytes] = b""
 

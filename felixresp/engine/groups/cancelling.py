@@ -7,7 +7,7 @@ or nacks. However the claim ends, there is no entry to redeliver.
 
 The cancel is stored as the end of an attempt, after which the same claim goes on. In
 place of a failure's reason, that attempt holds an excerpt of the deleted entry. So all
-of this survives a failover, in a form that a server of 0.4.0 can load.
+of this survives a failover.
 """
 
 from __future__ import annotations

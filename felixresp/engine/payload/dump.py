@@ -70,14 +70,12 @@ _CRC_RESIDUE = 0x2144DF1C  # The crc32 of any data followed by its own crc32.
 
 _HEAD = Layout("9sBB")  # Magic, version, type tag.
 HEAD_BYTES = _HEAD.struct.size
-# Sections with a tag above this are left out when empty, so that older releases can
-# read a stream that uses no newer feature.
+# Sections with a tag above this are left out when empty.
 _ALWAYS_WRITTEN = 4
 _SECTION = Layout("BQ")  # Tag, length in bytes.
 _COUNTERS = Layout("16sQ16s")  # Last ID, entries added, max deleted ID.
 # Whether retention LIMITS was chosen explicitly, and Stream.spared_until. This optional
-# trailer is in the counters' section, because release 0.4.0 ignores it there, but would
-# refuse a new section.
+# trailer is in the counters' section.
 _COUNTERS_END = Layout("?16s")
 # First ID, last ID, listpack bytes, mask of deleted entries, index, raw entries.
 _NODE = Layout("16s16sQ", 3)

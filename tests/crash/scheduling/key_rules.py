@@ -14,8 +14,7 @@ TIMED, WIDE, RATED, PLAIN = b"timed", b"wide", b"rated", b"plain"
 KEYS = PAUSED, TIMED, WIDE, RATED, PLAIN
 JOBS = list(range(5))  # Of each key.
 GROUP = "workers"
-# Counts of other paused keys. With MANY a change journals only its own rule, and older
-# releases still accept all rules.
+# Counts of other paused keys.
 MANY, NEAR_CAP = 5000, RULES_BYTES_MAX // 44 - 5
 
 

@@ -60,7 +60,7 @@ def name_of_unowned(group: Group, id_: EntryID) -> bytes:
         is_empty = _was_nacked(group, id_)
     elif id_ in group.dead_letters.redriven:
         # If the group's latest backoff follows a nack, its clients see empty names
-        # anyway. Then a redriven entry has an empty name too, as in earlier releases.
+        # anyway. Then a redriven entry has an empty name too.
         is_empty = _was_nacked(group, next(reversed(group.delayed), MIN_ID))
     else:
         # An entry without any attempt was made pending by XNACK FORCE.

@@ -1,8 +1,7 @@
 """The values of the setting ``dead-letters-full``, and its default for task queues.
 
-The server recognises a task queue and applies that default without storing it. A server
-of 0.4.0 cannot load a group that has the setting, so storing it would rule out a
-rollback.
+The server recognises a task queue and applies that default without storing it, so
+stored task queues lack the setting.
 """
 
 from __future__ import annotations
@@ -52,8 +51,8 @@ def with_default_rule(
     if RULE in own or server.group_dead_letters_full != BLOCK:
         return own
 
-    # A limit equal to the server's counts as not set, because older workers remove
-    # their limit by storing the server's value.
+    # A limit equal to the server's counts as not set, because stored groups have
+    # that value where a worker has removed its limit.
     limit = str(server.group_max_dead_letters)
     if own.get("max-dead-letters", limit) != limit:
         return own
