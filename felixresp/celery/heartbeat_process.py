@@ -202,9 +202,8 @@ class _Queue:
     def _heartbeat(self, ids: list[str], timeout_s: float) -> None:
         reply = self._call(heartbeat_command(self.key, self.consumer, timeout_s, *ids))
         if isinstance(reply, Exception):
-            # XEXTEND was refused, as by an ACL rule or a server of 0.4.0. So send a
-            # read that finds nothing, after which the consumer's claims last as long as
-            # this connection.
+            # XEXTEND was refused, as by an ACL rule. So send a read that finds nothing,
+            # after which the consumer's claims last as long as this connection.
             self._call(
                 (
                     "XREADGROUP",

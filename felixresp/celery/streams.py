@@ -30,7 +30,7 @@ from felixresp.worker.client import is_full, is_transient
 _SETTINGS = {
     "mode": "lease",
     "priority-field": "priority",
-    # For consumers without heartbeats, such as workers of 0.4.0.
+    # For consumers without heartbeats, such as those whose ACL rules deny XEXTEND.
     "claims-follow": "connection",
     "follow-max-ms": CELERY_FOLLOW_MAX_MS,
     "disconnect-grace-ms": 5000,

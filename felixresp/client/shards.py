@@ -41,7 +41,7 @@ class Shard:
 
 def ask_shards() -> RoundTrips[list[Shard]]:
     """Return the shards of this database. There are none unless the server is a
-    router, of 0.5.0 or later, for several shards."""
+    router for several shards."""
     (reply,) = yield [("PING", LIST_SHARDS)]
     return [read_map(Shard, row) for row in reply] if isinstance(reply, list) else []
 

@@ -115,8 +115,8 @@ def next_handover(
 
     for shard in sorted(owned):
         nodes, alive = nodes_for(survey, shard), _loaded_on(survey, shard)
-        # Wait until spare standbys have stopped: one of an earlier release would take
-        # over instead of giving way to the right one.
+        # Wait until spare standbys have stopped, so that only the right one can take
+        # over.
         is_due = alive.keys() - isolated == {here, *nodes}
         if nodes and nodes[0] != here and is_due and has_answered(shard, nodes[0]):
             return shard

@@ -75,7 +75,7 @@ class Survey(NamedTuple):
         }
 
     def unnamed(self) -> list[Machine]:
-        """The live nodes without a name. Nodes of earlier releases never have one."""
+        """The live nodes without a name."""
         named = set(self.names.values())
         return [at for at, alive in self.machines.items() if alive and at not in named]
 

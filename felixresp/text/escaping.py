@@ -9,7 +9,9 @@ from __future__ import annotations
 import json
 import re
 import shlex
+from codecs import getincrementaldecoder
 from collections.abc import Sequence
+from contextlib import suppress
 from unicodedata import category, east_asian_width
 
 from felixresp.engine.groups.dlq.reasons import summary_of
@@ -73,11 +75,8 @@ def reason_text(reason: bytes) -> str:
 
 def whole_characters(start: bytes) -> bytes:
     """Drop an incomplete UTF-8 character from the end of a truncated value."""
-    try:
-        start.decode()
-    except UnicodeDecodeError as error:
-        if error.reason == "unexpected end of data":
-            return start[: error.start]
+    with suppress(UnicodeDecodeError):  # Binary data stays as it is.
+        return getincrementaldecoder("utf-8")().decode(start).encode()
     return start
 
 

@@ -1,4 +1,4 @@
-"""The preamble's bytes, which servers of earlier releases send and expect."""
+"""The preamble's bytes, which servers of the last release send and expect."""
 
 from __future__ import annotations
 

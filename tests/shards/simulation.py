@@ -17,7 +17,7 @@ _ROUNDS_MAX = 500
 
 class Cluster:
     """Nodes are known by a label, which is their name if they are ``named``. One that
-    is not also acts as the last release: its standbys never give way."""
+    is not has standbys that never give way."""
 
     def __init__(self, seed, labels, shards=8, *, named=True):
         self.chance = random.Random(seed)

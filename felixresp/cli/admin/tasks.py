@@ -138,8 +138,8 @@ def _lines(
 
 
 def failed_tasks(server: Client, queue: bytes | None = None) -> Tasks:
-    """Return the tasks with failures, for other commands. Return none if the server
-    lacks XTASKS, or the user may not run it."""
+    """Return the tasks with failures, for other commands. Return none if the user may
+    not run XTASKS."""
     with suppress(ReplyError):
         if names := failed_names(server.ask(*failed_request(queue))):
             return read_tasks(server.ask(*tasks_request(queue, *names)))

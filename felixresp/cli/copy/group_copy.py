@@ -33,8 +33,8 @@ _NOT_CLAIMED = (
 )
 _NO_KEY_RULES = (
     "the target ignores its keys' pauses and own limits, and will deliver paused jobs:"
-    " copy to felixresp 0.9.0 or newer, or remove these rules in the source with XGROUP"
-    " CONFIG RESET <key> <group> key-rules"
+    " copy to a felixresp of this release, or remove these rules in the source with"
+    " XGROUP CONFIG RESET <key> <group> key-rules"
 )
 _IN_MODE_LEASE = (
     "copied into mode lease, where claims expire and attempts are limited, unlike in"

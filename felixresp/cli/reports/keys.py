@@ -76,12 +76,8 @@ def parser() -> ArgumentParser:
     return command
 
 
-def parse(argv: Sequence[str]) -> Namespace:
-    return parse_with_server(parser(), argv)
-
-
 def run(argv: Sequence[str]) -> int:
-    return perform(_run, parse(argv))
+    return perform(_run, parse_with_server(parser(), argv))
 
 
 def _run(server: Client, args: Namespace) -> int:

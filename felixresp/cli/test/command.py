@@ -41,7 +41,7 @@ def parser() -> argparse.ArgumentParser:
     return result
 
 
-def parse(argv: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
+def _parse(argv: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
     """Return the server's flags and the command. Exits on a usage error or --help."""
     flags, command = split_arguments(argv)
     if {"-h", "--help"} & set(flags):
@@ -54,7 +54,7 @@ def parse(argv: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
 
 
 def run(argv: Sequence[str]) -> int:
-    flags, command = parse(argv)
+    flags, command = _parse(argv)
     require_posix("the server")
     try:
         status = _run_beside_server(flags, command)

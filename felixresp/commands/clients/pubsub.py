@@ -54,9 +54,8 @@ def spublish(ctx: Context, args: Args) -> Reply:
     channel, message = args.bytes(), args.bytes()
     if shard is not None and ctx.client.db:
         # A shard channel normally lives on the shard of its own slot. But in databases
-        # 1 to 15, a transaction or a script runs on the database's shard, and a router
-        # of release 0.3.0 sends even a plain SSUBSCRIBE there. So both shards must get
-        # the message.
+        # 1 to 15, a transaction or a script runs on the database's shard. So both
+        # shards must get the message.
         for slot in hash_slot(channel), DATABASE_SLOTS[ctx.client.db]:
             if not shard.has(slot):
                 ctx.server.channels.pass_on(slot, channel, message, position)

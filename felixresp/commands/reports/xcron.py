@@ -29,7 +29,7 @@ from felixresp.engine.scheduling.cron import Cron, run_now
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.unique import digest_of
 from felixresp.protocol.reply import Map, Reply
-from felixresp.text.spellings import has_text, other_spelling
+from felixresp.text.spellings import escaped_spelling, has_text
 
 _RUN_ACTION = ((b"run", b"XCRON RUN <key> name"),)
 _ROW_WORK = 10
@@ -41,7 +41,6 @@ class _Options:
     start: tuple[bytes, bytes] = (b"", b"")
     count: int = 100
     text: bytes = b""
-    escaped: bytes = b""  # ``text`` with JSON's escapes, which matches too; or empty.
 
 
 def overview(ctx: Context, args: Args) -> Answer | Unfinished:
@@ -56,8 +55,7 @@ def overview(ctx: Context, args: Args) -> Answer | Unfinished:
             case b"COUNT":
                 options.count = read_count(args)
             case b"TEXT":
-                text = args.bytes()
-                options.text, options.escaped = text, other_spelling(options.text, text)
+                options.text = args.bytes()
             case _:
                 raise CommandError(SYNTAX)
     return run_incrementally(_overview(ctx, options))
@@ -68,7 +66,7 @@ def _overview(ctx: Context, options: _Options) -> Steps:
     # sort by key and name.
     page: list[tuple[bytes, CronJob, EntryID, FailedRun | None, bytes | None]] = []
     matching = stopped = dead = 0
-    text, escaped = options.text, options.escaped
+    text, escaped = options.text, escaped_spelling(options.text)
 
     for stream in (yield from streams_where(ctx, lambda stream: stream.cron)):
         key, cron = stream.key, stream.cron

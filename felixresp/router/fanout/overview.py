@@ -45,7 +45,6 @@ _HIGHEST = {
 }
 _RANKS = {name: rank for rank, name in STATES.items()}
 _ROWS_PER_TURN = 100
-_UNCONSUMED = b"unconsumed-since"
 
 _Fields = dict[bytes, bytes]
 _Order = Callable[[_Fields], tuple[float, ...]]
@@ -128,7 +127,8 @@ class _Overview:
                 merged[name] = replies.array(rows)
             elif name == b"lists":
                 merged[name] = yield from self._merge_lists(answers, values)
-            elif len(values) == len(answers):  # An older shard lacks newer totals.
+            elif len(values) == len(answers):
+                # In a rolling upgrade some shards lack a new total, which is left out.
                 merged[name] = _combine(name, values, client.resp)
         return merged
 
@@ -279,8 +279,7 @@ def _in_turns(steps: Generator[int, None, Ranking]) -> Steps[Ranking]:
 def _rows(answer: _Fields, path: Sequence[bytes]) -> deque[bytes]:
     rows = answer[path[0]]
     for name in path[1:]:
-        # A shard of an older release may lack the field.
-        rows = replies.fields(rows).get(name, replies.array([]))
+        rows = replies.fields(rows)[name]
     return deque(replies.items(rows))
 
 
@@ -318,7 +317,7 @@ def _list_order(sort: bytes) -> _Order:
             _number(row[b"added-rate"]),
             _number(row[b"removed-rate"]),
             replies.integer(row[b"blocked"]),
-            replies.integer(row[_UNCONSUMED]) if _UNCONSUMED in row else 0,
+            replies.integer(row[b"unconsumed-since"]),
         )
     )
 

@@ -1,8 +1,8 @@
 """The parts of one XREAD or XREADGROUP that are under way, and those abandoned.
 
 A reader does not wait for a late shard when another has entries. What the late one then
-claims is given back. Where that is impossible (NOACK, mode redis, a shard of 0.3.0),
-the connection's next read of those streams delivers it.
+claims is given back. Where that is impossible (NOACK, mode redis), the connection's
+next read of those streams delivers it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The frames that shards send each other. Each frame is answered by one frame.
 
 A frame is its length and then its fields as packed words. The messages of shard
-channels are packed into one last word, which 0.3.0 ignores.
+channels are packed into one last word.
 """
 
 from __future__ import annotations

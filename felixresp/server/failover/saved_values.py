@@ -14,8 +14,7 @@ from typing import Final
 
 # For each name, this many values and this many servers are remembered.
 _KEPT_MAX: Final = 32
-# Prefixed to a name, this is the key of a second row for that name. Release 0.9.0 could
-# not read a longer first row.
+# Prefixed to a name, this is the key of a second row for that name.
 _SAME_AS_STARTED: Final = b"same as started: "
 
 

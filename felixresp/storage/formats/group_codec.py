@@ -415,7 +415,7 @@ def _write_lapsed(c: Lapsed) -> bytes:
 
 
 def _write_as_lapsed(c: Skippable) -> bytes:
-    """Encode a change as a Lapsed without entries, which older releases ignore."""
+    """Encode a change as a Lapsed without entries."""
     text = encode_change(c)
     return _LAPSED.pack(Lapsed.KIND, c.target.number, 0, len(text), 0) + text
 

@@ -91,7 +91,7 @@ SCHEDULE_FORMATS: Formats = {
 
 # --- records
 
-_LAST_RUN: Final = Layout("q")  # Follows a cron schedule; 0.3.0 omits and ignores it.
+_LAST_RUN: Final = Layout("q")  # Follows a cron schedule; 0.3.0 stored none.
 
 _PAGE: Final = Struct("<B16sQ")  # Version, last ticket, bytes; the due times follow.
 

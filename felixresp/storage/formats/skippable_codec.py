@@ -1,8 +1,7 @@
-"""Changes that older releases skip: those of rate windows, and of one key's rule.
+"""Changes without a kind of their own: those of rate windows, and of one key's rule.
 
-Each is written as the text of a ``Lapsed`` without entries. A release that does not
-know the change applies that to no effect, so it can follow this release as a standby,
-and open its data.
+Each is written as the text of a ``Lapsed`` without entries. A reader that does not know
+the change applies that to no effect, and so skips it.
 """
 
 from __future__ import annotations

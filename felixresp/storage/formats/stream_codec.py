@@ -158,8 +158,7 @@ def _explicit_mark(stream: Stream) -> bytes:
     """Return the mark that follows a stream's settings if their retention LIMITS was
     chosen explicitly.
 
-    The mark is a Thinned without IDs. No trim writes that, and release 0.4.0 applies it
-    to no effect.
+    The mark is a Thinned without IDs. No trim writes that.
     """
     return write_ids(Thinned(stream, ()))
 

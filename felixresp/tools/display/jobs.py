@@ -94,11 +94,11 @@ def not_killed(error: str) -> str:
     """Say why running code cannot be killed. ``error`` is the server's, if any."""
     if error:
         return (
-            "Its code was not killed: that needs a server of 0.5.0 or later, and the"
-            f" permission for XJOB KILL ({error})."
+            "Its code was not killed: that needs the permission for XJOB KILL"
+            f" ({error})."
         )
     return (
-        "Its code was not killed: only felixresp worker 0.5.0 or later can do that."
+        "Its code was not killed: only felixresp worker can do that."
         " If the code still runs, restart its worker."
     )
 

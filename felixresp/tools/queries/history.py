@@ -32,8 +32,8 @@ class History(NamedTuple):
 
 
 def read_history(queue: QueueGroup) -> RoundTrips[History | None]:
-    """Return None if the queue is not one that can have a history, if the server is too
-    old, or if the user may not read it."""
+    """Return None if the queue is not one that can have a history, or if the user may
+    not read it."""
     scan = queue.group, SUCCEEDED, 0, "COUNT", 1
     try:
         pages = yield from ask_each(queue.keys, lambda k: ("XJOB", "SCAN", k, *scan))

@@ -30,3 +30,8 @@ def as_bytes(words: Any) -> Any:
         return words.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError:  # JSON can hold any surrogate.
         return words.encode("utf-8", "backslashreplace")
+
+
+def parse_info(reply: bytes) -> dict[str, str]:
+    lines = reply.decode("utf-8", "replace").splitlines()
+    return dict(line.split(":", 1) for line in lines if ":" in line)

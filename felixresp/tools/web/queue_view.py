@@ -28,7 +28,7 @@ class QueueView:
     keys: Sequence[bytes]  # The keys of its streams.
     name: bytes | None  # The group's name; None for a stream without groups.
     # The number of jobs in each state, in the order of a job's life. Succeeded is there
-    # only if the server tells it.
+    # only if the queue has a history that the user may read.
     counts: Mapping[str, int]
     allowed: Sequence[str]
     now: int
@@ -46,8 +46,8 @@ class QueueView:
 
     @property
     def has_keys(self) -> bool:
-        """Tell whether the group has ordering keys. This goes by the settings, which a
-        server of 0.8.0 tells too."""
+        """Tell whether the group has ordering keys. This goes by the settings, since
+        XOVERVIEW may have left the group out."""
         settings = (one.settings for one in self.described.values())
         return any(
             one.get("key-field") and one.get("mode") != b"redis" for one in settings

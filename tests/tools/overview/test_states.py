@@ -57,7 +57,7 @@ def test_an_open_breaker_needs_attention_until_a_probe_is_acknowledged():
     clocked.advance(5 * MINUTE_MS)
     assert (group(driver)["state"], group(driver)["since"]) == ("breaker", opened_ms)
     states = overview(driver, "STATE breaker")["states"]
-    assert list(states.items())[9:12] == [("look", 1), ("dead", 0), ("breaker", 1)]
+    assert (states["look"], states["dead"], states["breaker"]) == (1, 0, 1)
 
     driver.script("XGROUP PAUSE s g")
     assert group(driver)["state"] == "paused"

@@ -71,6 +71,7 @@ def shard(done, failed, reasons, run=b""):
     row = {"queue": b"q", "group": b"g", "task": b"t", "done": done, "failed": failed}
     row |= {"run": run, "wait": b"", "runs": b"", "run-ms": b"", "dead": 1}
     row |= {"last-done": 0, "last-failed": 1, "last-reason": b"", "reasons": reasons}
+    row |= {"failing-ms": 1, "suspects-in": None, "key-paused": 0}
     return row
 
 

@@ -75,11 +75,11 @@ def test_a_change_takes_what_was_listed(call):
     assert "other" in left
 
 
-def test_the_server_takes_a_text_as_written_and_any_other_replaces_it(redis):
+def test_the_server_finds_both_spellings_of_the_last_text(redis):
     def count(*options):
         return len(redis.execute_command("XDLQ", "LIST", "mail", "workers", *options))
 
-    assert count("TEXT", "José") == count("TEXT", "other", "TEXT", "José") == 1
+    assert count("TEXT", "José") == count("TEXT", "other", "TEXT", "José") == 2
     assert count("TEXT", "Jos\\u00e9", "TEXT", "José") == 2
     assert count("TEXT", "Jos\\u00e9", "TEXT", "José", "TEXT", "other") == 1
     assert count("TEXT", "other", "TEXT", b"\xff") == 0

@@ -76,4 +76,4 @@ def test_a_server_without_these_commands_is_told(tmp_path: Path) -> None:
         found = reader.get("/")
 
         assert found.status == 502
-        assert "The dashboard needs a felixresp" in found.text
+        assert "The server is not felixresp, or is too old" in found.text

@@ -109,7 +109,7 @@ def _all_queues_lines(
         warn("the filters are ignored: name a queue to apply them")
 
     options = "STATE", "dead", "SORT", "dead-letters", "COUNT", _GROUPS_MAX
-    if args.json:  # As in earlier releases, JSON lines are about streams, not queues.
+    if args.json:  # JSON lines are about streams, not queues.
         overview = read_overview(server.ask("XOVERVIEW", *options))
         return _groups(terminal, overview, as_json=True)
     lines = _groups(terminal, server.run(ask_queues(*options)), as_json=False)
@@ -212,7 +212,7 @@ def _letters(
     elif listed == count and not reasons:  # No heading has the total.
         yield f"These are the newest {number(count)}; --all lists every match."
 
-    if reasons and reasons[0].pattern_id and not filter_:
+    if reasons and not filter_:
         names, first = (queue.key, queue.group), reasons[0]
         yield ""
         show = hint("dead show", first.stream, queue.group, first.id)

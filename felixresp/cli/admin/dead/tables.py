@@ -45,7 +45,7 @@ def reason_lines(
             number(one.count),
             f"{age(now - one.last, 1)} ago",
             _CAUSES.get(one.cause, one.cause),
-            one.pattern_id or "-",
+            one.pattern_id,
             pattern_line(one) or "(none given)",
         )
         for one in reasons[:_REASONS_SHOWN]

@@ -18,7 +18,7 @@ from felixresp.engine.groups.dlq.reasons import pattern_id
 from felixresp.engine.groups.lanes.fields import value_of
 from felixresp.engine.ledger import Ledger
 from felixresp.engine.streams.nodes import decode_fields
-from felixresp.text.spellings import has_text, other_spelling
+from felixresp.text.spellings import escaped_spelling, has_text
 
 OPTIONS = frozenset(
     (
@@ -74,9 +74,8 @@ class Filters:
         elif option == b"UNTIL":
             self.until_ms = ledger.from_wall_clock(args.int())
         elif option == b"TEXT":
-            text = args.bytes()
-            self.escaped = other_spelling(self.text, text)
-            self.text = text
+            self.text = args.bytes()
+            self.escaped = escaped_spelling(self.text)
         elif option == b"TASK":
             self.task = args.bytes()
         elif option == b"KEY":

@@ -61,7 +61,7 @@ from felixresp.engine.ids import MAX_ID, format_id
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Map, Reply
-from felixresp.text.spellings import other_spelling
+from felixresp.text.spellings import escaped_spelling
 
 _ADD = b"xjob|add"
 _HISTORY_DENIED = b"NOPERM No permissions to access the key of the queue's history"
@@ -280,7 +280,7 @@ def _with_option(filter_: Filter, option: bytes, args: Args) -> Filter:
     """Add one filter option. Raises CommandError for any other."""
     if option == b"TEXT" and not filter_.is_id:
         text = args.bytes()
-        return filter_._replace(text=text, escaped=other_spelling(filter_.text, text))
+        return filter_._replace(text=text, escaped=escaped_spelling(text))
     if option == b"ID" and not filter_.text:
         return filter_._replace(text=args.bytes(), is_id=True)
     if option == b"TASK":

@@ -55,7 +55,6 @@ from felixresp.engine.groups.stats.job_history import is_history
 from felixresp.engine.groups.stats.overview import (
     STATES,
     GroupStatus,
-    State,
 )
 from felixresp.engine.groups.stats.task_queues import holds_tasks
 from felixresp.engine.groups.stats.trouble import LOOKS_MAX
@@ -83,17 +82,6 @@ _PACKED_MAX = 1000
 _PAUSED_KEYS_PER_UNIT = 10  # Counting the jobs of this many paused keys costs one unit.
 _CHECKS_PER_UNIT = 50  # Checking this many consumers, retries or lanes costs one unit.
 _LOADS_MAX = 20  # The most entries that one call reads from disk.
-
-# The states that later releases added. They come last in the field "states", so that
-# the older ones keep their positions.
-_LATER_STATES = (
-    State.BREAKER,
-    State.NOGROUP,
-    State.OVERDUE,
-    State.FAILING,
-    State.OVERFULL,
-    State.LATE,
-)
 
 _Pair = tuple[bytes, Reply]
 
@@ -177,11 +165,8 @@ def queue_counts(options: Options, ranking: Ranking) -> dict[bytes, Reply]:
 
 
 def _state_counts(counts: Counter[bytes]) -> Map:
-    later = [STATES[state] for state in _LATER_STATES]
-    first = [name for name in STATES.values() if name not in later]
-    return Map(
-        tuple((name, counts[name]) for name in (*first, ATTENTION, DEAD, *later))
-    )
+    names = *STATES.values(), ATTENTION, DEAD
+    return Map(tuple((name, counts[name]) for name in names))
 
 
 def _one_of(choices: Container[bytes], args: Args) -> bytes:
@@ -209,7 +194,6 @@ def overview_steps(ctx: Context, args: Args) -> Steps:
     if options.rows_of is not None:
         return overview.rows_of(options.rows_of)
     # A shard has only some of a queue's partitions, so it cannot answer BYQUEUE alone.
-    # An older router, which does not know the option, sends it to a single shard.
     if options.by_queue and ctx.client.shard is not None and not options.figures:
         raise CommandError(_ONE_SHARD)
     return overview.run()

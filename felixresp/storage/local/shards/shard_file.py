@@ -2,7 +2,7 @@
 
 Without a map file there is one shard, and its data is the directory's own. Otherwise
 shard K lies in ``shard-K``, and a plain file takes the place of LMDB's folder, so that
-earlier releases refuse the directory.
+a server that knows no shards refuses the directory.
 
 The map and each folder's identity must agree. They cannot be written at once, so the
 map first says which change is pending, and whoever comes next can finish it.
@@ -122,8 +122,8 @@ def encode_map(new: MapFile) -> str:
 
 
 def write_barrier(directory: Path) -> None:
-    """Put a plain file in place of LMDB's folder, so that earlier releases refuse the
-    directory."""
+    """Put a plain file in place of LMDB's folder, so that a server that knows no
+    shards refuses the directory."""
     write_durably(database_path(directory).parent, _BARRIER)
 
 

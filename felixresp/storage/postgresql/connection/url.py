@@ -234,7 +234,7 @@ def _read_service(service: str) -> dict[str, str] | None:
     if not services.has_section(service):
         return None
     options = services.items(service)
-    # Earlier releases let asyncpg read this file, which needs each % doubled.
+    # A file that was written for asyncpg has each % doubled.
     return {name: value.replace("%%", "%") for name, value in options if value}
 
 

@@ -1,8 +1,8 @@
 """Which store, shard and slots a shard's schema holds.
 
 The store is known by its secret. The rest is in rows of ``record`` outside partition 0:
-they go wherever the data goes, and release 0.3.0 overlooks them. A schema that 0.3.0
-made has none until a newer server is its primary. map_copies.py keeps more such rows.
+they go wherever the data goes. A schema that 0.3.0 made has none until it gets a
+primary. map_copies.py keeps more such rows.
 """
 
 from __future__ import annotations

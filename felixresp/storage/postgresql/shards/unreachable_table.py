@@ -1,6 +1,6 @@
 """The table in which nodes report the other nodes that do not answer them.
 
-The first report creates it. Earlier releases ignore it, and it may be dropped.
+The first report creates it. It may be dropped.
 """
 
 from __future__ import annotations

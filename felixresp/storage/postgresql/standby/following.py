@@ -166,8 +166,8 @@ class Following(Recovery):
         """Treat the shadow checkpoint as stored, now that the primary's is."""
         seq, shadow = self._head.state.position.seq, self._shadow
         if shadow is None or self._shadow_seq != seq:
-            # Earlier releases do not mark the frame where a checkpoint begins. Without
-            # a mark, a shadow can be taken only if replay is exactly there.
+            # Old journals do not mark the frame where a checkpoint begins. Without a
+            # mark, a shadow can be taken only if replay is exactly there.
             if self._seq != seq:
                 msg = f"frame {seq} did not announce a checkpoint"
                 raise Diverged(msg)

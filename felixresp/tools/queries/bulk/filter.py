@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from felixresp.text.spellings import text_options
 from felixresp.tools.queries.connection import Arg
 
 
@@ -51,8 +50,9 @@ class Filter:
 
     def options(self) -> Sequence[Arg]:
         """Return the filter as options of XJOB SCAN and XDLQ."""
-        options: list[Arg] = [] if self.text is None else [*text_options(self.text)]
+        options: list[Arg] = []
         for name, value in (
+            ("TEXT", self.text),
             ("TASK", self.task),
             ("KEY", self.key),
             ("PATTERN", self.pattern),

@@ -8,7 +8,6 @@ from typing import Any
 
 from felixresp.client.reply_maps import read_map
 from felixresp.job_format import job_id_of
-from felixresp.text.spellings import text_options
 from felixresp.tools.queries.connection import Request
 from felixresp.tools.queries.text_replies import as_text
 
@@ -53,7 +52,7 @@ def cron_request(start: tuple[bytes, bytes], count: int, text: bytes = b"") -> R
 
     ``start`` is a key and a name. The server's limit is 999 for ``count``.
     """
-    return "XCRON", "OVERVIEW", "FROM", *start, "COUNT", count + 1, *text_options(text)
+    return "XCRON", "OVERVIEW", "FROM", *start, "COUNT", count + 1, "TEXT", text
 
 
 def read_cron_page(reply: Any, count: int) -> CronPage:

@@ -28,7 +28,7 @@ class Database:
 def other_databases(pattern: bytes = b"*") -> RoundTrips[list[Database]]:
     """Return the other databases with queues that match, most waiting jobs first.
 
-    There are none if the server is too old to tell, or the user may not ask.
+    There are none if the user may not ask.
     """
     (reply,) = yield [("XOVERVIEW", "DATABASES", "MATCH", pattern)]
     if isinstance(reply, ReplyError):

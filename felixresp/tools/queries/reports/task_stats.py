@@ -56,11 +56,10 @@ class TaskRow:
         self.last_reason: bytes = latest["last-reason"]
         self.dead: int = sum(part["dead"] for part in parts)
 
-        # A server of 0.8.0 or earlier sends none of the next three fields.
         # key-paused is about the key of the task's last failed job.
-        self.is_key_paused = bool(latest.get("key-paused"))
-        self._is_allowed_to_fail = all(part.get("failing-ms") == 0 for part in parts)
-        keys = (part.get("suspects-in") for part in parts)
+        self.is_key_paused = bool(latest["key-paused"])
+        self._is_allowed_to_fail = all(part["failing-ms"] == 0 for part in parts)
+        keys = (part["suspects-in"] for part in parts)
         # The key of a stream in which isolated jobs of the task wait to run one by one.
         self.suspects_in: bytes | None = next(filter(None, keys), None)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from felixresp.client.errors import ReplyError
 from felixresp.job_format import GROUP, queue_of
 from felixresp.text.escaping import printable
 from felixresp.tools.queries.bulk.action import Action
@@ -15,7 +14,7 @@ from felixresp.tools.queries.finding import ENTRY_ID, AmbiguousID, is_entry_id
 from felixresp.tools.queries.queues.letter_lookup import find_letters
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.queues.restart import Restart
-from felixresp.tools.web.backend import Backend
+from felixresp.tools.web.backend import Backend, NotAllowed
 from felixresp.tools.web.dead_letters.filter_form import (
     form_values,
     has_unusable_filter,
@@ -61,9 +60,7 @@ class ChangeForm:
             text = "A filter is empty or not valid. Select the dead letters again."
             return Message(400, _UNCHANGED, text)
 
-        # An older router refuses XOVERVIEW while a shard is down. Tolerate that for
-        # named jobs, so that those on other shards can still be changed.
-        queue = await (visit.queue(ReplyError) if named else letter_group(visit))
+        queue = await (visit.queue(NotAllowed) if named else letter_group(visit))
         if named and "group" not in visit.values and len(queue.group_names) > 1:
             return Message(400, _UNCHANGED, "The queue has several groups: name one.")
 

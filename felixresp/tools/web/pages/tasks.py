@@ -45,7 +45,7 @@ async def tasks(visit: Visit) -> Page:
 
 async def failed_tasks(visit: Visit, key: bytes | None = None) -> Tasks:
     """Read the tasks that may be failing, or all in the queue ``key`` that have failed.
-    Return none if the server or the user lacks XTASKS."""
+    Return none if the user may not run XTASKS."""
     with suppress(ReplyError):
         if names := failed_names(await visit.ask(*failed_request(key))):
             return await _read(visit, tasks_request(key, *names), "failing")

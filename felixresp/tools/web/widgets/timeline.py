@@ -129,7 +129,7 @@ def record_timeline(job: Job, now: int) -> Timeline:
         title = "Redelivery to success"
         timeline.notes.append("A record keeps no times from before the last redrive.")
     elif enqueued := enqueued_at(job.id, now):
-        # A record of 0.7.0 does not tell if the job was a dead letter in that time.
+        # If 0.7.0 stored the record, the job may have been a dead letter meanwhile.
         wait = Bar(enqueued, delivered, "waiting", is_wait=True)
         rows.append(_row("Until this delivery", wait))
 
