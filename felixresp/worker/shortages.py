@@ -20,7 +20,7 @@ from felixresp.worker.client import Client, RedisError, is_transient
 
 FIRST_CHECK_S = 2.0
 _CHECK_S = 5.0
-# The server is too old for the check, or the user lacks permission for XOVERVIEW.
+# The user may lack the permission for XOVERVIEW, or the server may be Redis.
 _CHECK_AFTER_REFUSAL_S = 3600.0
 _LOG_INTERVAL_S = 300.0
 

@@ -301,9 +301,13 @@ def deposit() -> None:
 
 @app.task
 def pooled() -> None:
-    """Suspended after a step that was stored in a thread pool."""
+    """Suspended after a step that was stored in a thread pool.
+
+    In the archive of 0.10.0 it began under FELIXRESP_POOL_CALLS=shared, and submitted
+    the task itself.
+    """
     with ThreadPoolExecutor(1) as pool:
-        pool.submit(deposit if RECORDING else deposit.__wrapped__).result()
+        pool.submit(deposit.__wrapped__).result()
     current_job().wait_for("go", bool, timeout=YEAR)
     note("pooled ends")
 

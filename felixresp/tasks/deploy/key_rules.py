@@ -21,7 +21,7 @@ _NOT_COPIED = "%s: cannot copy the pauses and limits of keys to %s; set them aga
 
 
 def _read(*streams: str) -> RoundTrips[list[str | None]]:
-    """Return each stream's rules; None if it has no group, or the server is too old."""
+    """Return each stream's rules; None if it has no group."""
     replies = yield [("XGROUP", "CONFIG", "GET", s, GROUP, _SETTING) for s in streams]
     return [fields_of(reply).get(_SETTING) for reply in replies]
 

@@ -46,7 +46,6 @@ def write_unfinished(archive: Path) -> None:
         Wire(server.port) as wire,
         closing(sqlite3.connect(directory / "shop.db")) as database,
         patch.dict(os.environ, SHOP_URL=server.url, SHOP_RECORDING="1"),
-        patch.dict(os.environ, FELIXRESP_POOL_CALLS="shared"),
     ):
         database.execute(outbox_sql("sqlite"))
         shop = runpy.run_path(str(HERE / "shop.py"), run_name="shop")

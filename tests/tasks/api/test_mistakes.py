@@ -93,5 +93,5 @@ def test_another_kind_of_server_is_named(app, monkeypatch):
     refusal = ResponseError("unknown subcommand 'CONFIG'. Try XGROUP HELP.")  # Redis 8.
     monkeypatch.setattr(app.server, "send", lambda _: [refusal])
 
-    with pytest.raises(ResponseError, match="tasks need a felixresp server"):
+    with pytest.raises(ResponseError, match="the server is not felixresp"):
         app.task(add).enqueue(1, 2)

@@ -142,7 +142,7 @@ class Batch:
         return answer
 
     def finish_error(self, replies: list[Any]) -> Exception | None:
-        """Return the error if the server lacks XJOB FINISH, or denies it."""
+        """Return the error if the server denies XJOB FINISH."""
         for command, reply in zip(self.commands, replies, strict=False):
             if isinstance(reply, Exception) and command[:2] == ("XJOB", "FINISH"):
                 return reply

@@ -1,4 +1,4 @@
-"""Workflows that succeed on 0.4.0. In most, a step fails in the first attempt.
+"""Workflows that succeed with failed_steps="retry". In most, a step fails once.
 
 The worker reads their bytecode, so do not tidy them.
 """

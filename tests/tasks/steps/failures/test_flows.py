@@ -1,4 +1,4 @@
-"""Workflows that were written for 0.4.0, under both values of ``failed_steps``."""
+"""Workflows that handle a failure, under both values of ``failed_steps``."""
 
 import sys
 from contextlib import closing
@@ -7,8 +7,8 @@ import pytest
 
 from felixresp.tasks import JobFailed
 from felixresp.tasks.testing import InlineWorker
-from tests.released import flows
 from tests.support.server_process import ServerProcess
+from tests.tasks.steps.failures import flows
 
 DONE, RETRIED = ["done"], ["retry", "done"]
 DEAD, EXHAUSTED = ["dead"], ["retry", "retry", "retry", "dead"]
@@ -46,8 +46,8 @@ def worker(tmp_path_factory):
 
 @pytest.mark.parametrize("policy", ["final", "retry"])
 @pytest.mark.parametrize("name", flows.WORKFLOWS)
-def test_a_workflow_of_0_4(worker, monkeypatch, name, policy):
-    monkeypatch.setenv("FELIXRESP_FAILED_STEPS", policy)
+def test_a_workflow_under_each_policy(worker, name, policy):
+    object.__setattr__(flows.WORKFLOWS[name], "failed_steps", policy)
     flows.notes.clear()
     job = flows.WORKFLOWS[name].enqueue()
 
