@@ -1,6 +1,6 @@
 """What a program may count on, a line each.
 
-A release saves its own, which the tests then require of every later one.
+A release saves its own, which the tests then require of the next one.
 ``python -m tests.released.interface`` prints today's.
 """
 

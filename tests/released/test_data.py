@@ -21,7 +21,7 @@ from tests.released.versions import numbers
 from tests.shards.nodes import Node
 from tests.support import fork_server
 from tests.support.needs import find, require
-from tests.support.postgresql import ALONE, store_flags
+from tests.support.postgresql import ALONE, execute, store_flags
 from tests.support.server_process import DidNotStart, ServerProcess
 from tests.support.wire import Wire, entry_ids, named
 
@@ -159,3 +159,12 @@ def test_groups_from_before_backoff_get_none(name, tmp_path):
         }
 
     assert shown == {"lease": b"none", "redis": b"none", "new": b"auto"}
+
+
+def test_a_role_that_may_not_upgrade_the_tables_is_told(database, tmp_path):
+    load(HERE / "0.2.0/postgresql-clean.sql.gz", tmp_path, database)
+    execute(database, "create role guest login in role pg_read_all_data")
+    flags = store_flags(database.replace("//postgres@", "//guest@"))
+
+    with pytest.raises(DidNotStart, match="only their owner may"):
+        ServerProcess.start(tmp_path, *flags).kill()
