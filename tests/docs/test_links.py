@@ -18,8 +18,7 @@ from tests.support.repository import DOCS, ROOT
 
 @cache
 def _anchors(page: Path) -> set[str]:
-    of_renamed_headings = re.findall(r'<a id="([\w-]+)"></a>', page.read_text())
-    return {*_heading_anchors(page), *of_renamed_headings, *documented(page)}
+    return {*_heading_anchors(page), *documented(page)}
 
 
 def _heading_anchors(page: Path) -> set[str]:
@@ -77,15 +76,36 @@ def test_a_dead_page_or_anchor_is_noticed(source: str, dead: list[str]) -> None:
     assert _dead_paths(source) == dead
 
 
-def test_the_first_page_of_the_manual_links_to_every_other() -> None:
-    first = DOCS / "README.md"
-    linked = {DOCS / name for name in re.findall(r"\]\(([^)#]+)", first.read_text())}
-
-    assert set(DOCS.rglob("*.md")) - linked == {first}
+def _pages_in(*folders: str) -> set[Path]:
+    return {page for folder in folders for page in (DOCS / folder).rglob("*.md")}
 
 
-def test_the_navigation_of_the_site_has_every_page() -> None:
+def _linked_from(index: Path) -> set[Path]:
+    names = re.findall(r"\]\(([^)#]+\.md)", index.read_text())
+    return {(index.parent / name).resolve() for name in names}
+
+
+def test_the_first_page_lists_the_manual_and_one_page_of_each_other_part() -> None:
+    manual = {*DOCS.glob("*.md"), *_pages_in("guides", "operate")}
+    others = {DOCS / "reference/README.md", DOCS / "internals/architecture.md"}
+
+    assert _linked_from(DOCS / "README.md") | {DOCS / "README.md"} == manual | others
+
+
+@pytest.mark.parametrize(
+    ("index", "folder"),
+    [
+        (DOCS / "reference/README.md", "reference"),
+        (ROOT / "CONTRIBUTING.md", "internals"),
+    ],
+    ids=["reference", "internals"],
+)
+def test_each_other_part_has_a_list_of_its_pages(index: Path, folder: str) -> None:
+    assert _pages_in(folder) - _linked_from(index) - {index} == set()
+
+
+def test_the_navigation_of_the_site_has_every_page_for_users() -> None:
     nav = (ROOT / "mkdocs.yml").read_text().partition("\nnav:\n")[2]
     listed = re.findall(r"^ +- (?:.+: )?(\S+\.md)$", nav, re.MULTILINE)
 
-    assert {DOCS / name for name in listed} == set(DOCS.rglob("*.md"))
+    assert {DOCS / name for name in listed} == _pages_in(".") - _pages_in("internals")
