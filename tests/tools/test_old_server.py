@@ -60,9 +60,12 @@ def server_without(word: str, port: int):
             proxy.shutdown()
 
 
-def test_queues_refuses_a_server_that_lacks_the_totals(port, capsys):
+@pytest.mark.parametrize(
+    "command", ["queues", "dead list mail", "explain mail workers 1-1"]
+)
+def test_a_tool_refuses_a_server_that_lacks_the_totals(command, port, capsys):
     with server_without("unexpected-wait", port) as (url, _):
-        assert main(["queues", url]) == 1
+        assert main([*command.split(), "--url", url]) == 1
 
     assert capsys.readouterr() == ("", f"felixresp: {SENTENCE}\n")
 
@@ -98,13 +101,14 @@ def test_the_dashboard_and_its_metrics(word, port):
             assert SENTENCE in page.text.lower()
 
 
-@pytest.mark.parametrize("word", ["XADDONCE", "pausekey"])
+@pytest.mark.parametrize("word", ["XADDONCE", "pausekey", "XJOB"])
 def test_a_producer(word, port):
     with server_without(word, port) as (url, _), closing(App(url)) as app:
         task = app.task(name="send", queue="hooks")(lambda: None)
         calls = {
             "XADDONCE": task.using(once="order-1").enqueue,
             "pausekey": app.key("hooks", "ann").pause,
+            "XJOB": task.enqueue().state,
         }
 
         with pytest.raises(ResponseError, match=SENTENCE):
