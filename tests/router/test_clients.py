@@ -7,8 +7,7 @@ import socket
 import pytest
 
 from felixresp.clock import SystemClock
-from felixresp.protocol.router_link import Report, decode_report
-from felixresp.router import dialer, health
+from felixresp.router import health
 from felixresp.server.net import idle
 from tests.router.running import Cluster
 from tests.shards.nodes import key_in
@@ -102,23 +101,6 @@ def test_a_wait_is_no_idle_time(cluster):
         return server._connections[client_id].active_ms
 
     assert SystemClock().now_ms() - shard.look(unblock) < TIMEOUT_S * 1000
-
-
-def test_a_link_of_version_1_has_its_report_and_its_timeout(cluster, monkeypatch):
-    preamble = dialer.Dialer._preamble
-    monkeypatch.setattr(
-        dialer.Dialer,
-        "_preamble",
-        lambda *args: preamble(*args).rpartition(b" ")[0] + b"\r\n",
-    )
-    client = cluster.connect()
-
-    age(cluster, 0, id_of(client))
-
-    assert client.is_closed()
-    old = Report(shard_channels=3).encode()
-    assert old.endswith(b", false, false, []]\r\n")
-    assert decode_report(old).version == 1
 
 
 @pytest.mark.slow

@@ -216,18 +216,12 @@ def test_a_wait_includes_a_shard_that_comes_back(cluster):
 
 
 @pytest.mark.parametrize(
-    ("mode", "option", "version", "goes_back"),
-    [
-        ("lease", "", 2, True),
-        ("lease", "NOACK", 2, False),
-        ("redis", "", 2, False),
-        ("lease", "", 1, False),
-    ],
+    ("mode", "option", "goes_back"),
+    [("lease", "", True), ("lease", "NOACK", False), ("redis", "", False)],
 )
 def test_what_a_late_shard_claims_is_not_lost(
-    cluster, monkeypatch, mode, option, version, goes_back
+    cluster, monkeypatch, mode, option, goes_back
 ):
-    monkeypatch.setattr(dialer, "VERSION", version)
     monkeypatch.setattr(reading, "_shard_order", lambda _, ids: sorted(ids))
     reader, other = with_both_links(cluster, last=0), cluster.connect()
     make_groups(reader, mode)

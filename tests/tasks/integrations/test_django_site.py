@@ -81,7 +81,7 @@ def test_a_plain_apps_jobs_run_in_the_transaction_of_a_test(python):
     assert tests.wait(WAIT_S) == 0
 
 
-@pytest.mark.parametrize("flags", [[], ["--preload", "--b=default"]])
+@pytest.mark.parametrize("flags", [[], ["--preload", "--backend=default"]])
 def test_the_backends_worker_finds_schedules_in_the_settings(python, client, flags):
     python("-m", "django", "felixresp_worker", "--settings", "settings", *flags)
 
