@@ -15,6 +15,7 @@ import pytest
 from tests.released.test_upgrade import NEW, last, wait_until_shared  # noqa: F401
 from tests.shards.nodes import Node
 from tests.support.fork_server import FELIXRESP
+from tests.support.repository import ROOT
 from tests.support.server_process import START_TIMEOUT_S, environment
 from tests.support.waiting import until
 
@@ -57,7 +58,8 @@ def write_shop(folder: Path, url: str, notes: Path, **limits: str) -> Path:
 def working(folder: Path, release):
     """Run a worker of that release on the code in the folder."""
     command = *release, "env", "-C", folder, *FELIXRESP, "worker", "shop:app"
-    with subprocess.Popen(command, env=environment(), start_new_session=True) as worker:
+    env = environment() | {"PYTHONPATH": str(ROOT)}  # A release sets its own.
+    with subprocess.Popen(command, env=env, start_new_session=True) as worker:
         try:
             yield worker
         finally:
