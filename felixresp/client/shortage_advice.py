@@ -102,7 +102,7 @@ def _remedies(full: Shortage) -> Iterator[tuple[str, str]]:
         yield "Let results expire early", "CONFIG SET maxmemory-expire-results yes"
     more = f"CONFIG SET maxmemory {math.ceil(full.used * 1.5 / _MIB)}mb"
     yield "Allow more, if the machine has it", more
-    if full.used_by.get("other", full.used) * 2 > full.used:
+    if full.used_by["other"] * 2 > full.used:
         if lists and full.protect_jobs:
             unprotect = "CONFIG SET maxmemory-protect-jobs no"
             yield "If workers of lists only pop and delete, let them", unprotect

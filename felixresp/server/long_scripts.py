@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from felixresp.server.server import Server
 
 # Once a script has run this long, the server accepts clients, greets links and answers
-# probes, so that standbys do not take it for hung.
+# probes, so that standbys do not take the server for hung.
 _LONG_MS: Final = 250
 _SERVE_MS: Final = 20
 _SCRIPT_SHARE: Final = 4  # The script gets this many times the other clients' time.

@@ -16,8 +16,8 @@ _ROUNDS_MAX = 500
 
 
 class Cluster:
-    """Nodes are known by a label, which is their name if they are ``named``. One that
-    is not has standbys that never give way."""
+    """Nodes are known by a label, which is their name if they are ``named``. The
+    standbys of a node without a name never give way."""
 
     def __init__(self, seed, labels, shards=8, *, named=True):
         self.chance = random.Random(seed)

@@ -128,7 +128,8 @@ class _Overview:
             elif name == b"lists":
                 merged[name] = yield from self._merge_lists(answers, values)
             elif len(values) == len(answers):
-                # In a rolling upgrade some shards lack a new total, which is left out.
+                # Only a total that all shards have is merged. In a rolling upgrade, the
+                # shards of the last release may lack a new one.
                 merged[name] = _combine(name, values, client.resp)
         return merged
 

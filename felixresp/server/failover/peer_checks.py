@@ -1,6 +1,6 @@
 """Ask other servers of a store directly whether they answer, and whether they serve.
 
-All of it works without a password.
+None of these checks needs a password.
 """
 
 from __future__ import annotations

@@ -111,7 +111,7 @@ class Client:
         with self._translating_errors():
             return [self._read_reply() for _ in range(count)]
 
-    def at_port(self, port: int, host: str = "") -> Client:
+    def at_port(self, port: int, host: str) -> Client:
         """Connect to a port of ``host``, or of this server's, as the same user."""
         other = copy(self)
         scheme = "redis" if self.url.scheme == "unix" else self.url.scheme

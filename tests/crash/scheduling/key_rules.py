@@ -14,7 +14,7 @@ TIMED, WIDE, RATED, PLAIN = b"timed", b"wide", b"rated", b"plain"
 KEYS = PAUSED, TIMED, WIDE, RATED, PLAIN
 JOBS = list(range(5))  # Of each key.
 GROUP = "workers"
-# Counts of other paused keys.
+# These are numbers of further paused keys, for the parameter `others`.
 MANY, NEAR_CAP = 5000, RULES_BYTES_MAX // 44 - 5
 
 

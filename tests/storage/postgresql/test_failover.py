@@ -69,7 +69,7 @@ async def until(holds: Callable[[], object]) -> None:
 def test_the_longer_lease_counts_but_no_primary_serves_longer_for_it(
     url: str, extras_s: tuple[float, float], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """So a standby that knows no longer lease is safe too."""
+    """So even a standby that waits only for the shortest lease is safe."""
     monkeypatch.setattr("felixresp.storage.postgresql.failover._TTL_S", 0.2)
     monkeypatch.setattr("felixresp.storage.postgresql.failover._LEASE_S", 0.15)
 

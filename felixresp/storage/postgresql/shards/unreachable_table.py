@@ -1,6 +1,6 @@
 """The table in which nodes report the other nodes that do not answer them.
 
-The first report creates it. It may be dropped.
+The first report creates the table, so dropping the table does no harm.
 """
 
 from __future__ import annotations
