@@ -25,7 +25,7 @@ from felixresp.job_format import (
     GROUP,
     side_key,
 )
-from felixresp.worker.client import is_full, is_transient
+from felixresp.worker.client import advised_error, is_full, is_transient
 
 _SETTINGS = {
     "mode": "lease",
@@ -92,6 +92,8 @@ class Streams:
                 if len(commands) > 1 or not isinstance(error, ResponseError):
                     connection.disconnect()  # Replies may be unread.
                     self._consumer = consumer_name()
+                if isinstance(error, ResponseError):
+                    raise advised_error(error) from None
                 raise
 
     def _usable_connection(self) -> Any:
@@ -119,7 +121,7 @@ class Streams:
     def _transaction(self, commands: list[Command]) -> None:
         for reply in self._exchange(("MULTI",), *commands, ("EXEC",))[-1]:
             if isinstance(reply, Exception) and "BUSYGROUP" not in str(reply):
-                raise reply
+                raise advised_error(reply)
 
     def set_up(self, queue: str, *, update: bool = False) -> None:
         """Create the queue, or with ``update`` also store its settings anew.

@@ -8,8 +8,11 @@ from socketserver import BaseRequestHandler, ThreadingTCPServer
 from threading import Thread
 
 import pytest
+from celery import Celery
+from kombu.exceptions import OperationalError
 from redis import ResponseError
 
+import felixresp.celery
 from felixresp.cli import main
 from felixresp.tasks import App
 from tests.support.server_process import HOST, ServerProcess
@@ -113,6 +116,29 @@ def test_a_producer(word, port):
 
         with pytest.raises(ResponseError, match=SENTENCE):
             calls[word]()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("word", ["DESCRIBE", "CONFIG"])
+def test_a_producer_of_celery(word, port):
+    with server_without(word, port) as (url, _):
+        broker = url.replace("redis:", "felixresp:")
+        with Celery(broker=broker, set_as_current=False) as app:
+            felixresp.celery.configure(app)
+
+            with pytest.raises(OperationalError, match=SENTENCE):
+                app.send_task("send", queue=word, retry=False)
+
+
+@pytest.mark.slow
+def test_a_copy_names_its_source(port, tmp_path, capsys):
+    with (
+        server_without("XSCHEDULE", port) as (url, _),
+        ServerProcess.start(tmp_path / "data") as target,
+    ):
+        assert main(["copy", url, target.url, "--notes", f"{tmp_path}/notes"]) == 1
+
+    assert SENTENCE in "".join(capsys.readouterr())
 
 
 @pytest.mark.slow
