@@ -23,7 +23,8 @@ def pause(wire, name):
 
 
 @pytest.mark.parametrize("store", ["local", "postgresql"])
-def test_releases_take_turns_after_kills(last, others, store, request, tmp_path):
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_releases_take_turns(last, others, store, is_killed, request, tmp_path):
     flags = [tmp_path / "data"]
     if store == "postgresql":
         flags += store_flags(request.getfixturevalue("database"))
@@ -35,7 +36,10 @@ def test_releases_take_turns_after_kills(last, others, store, request, tmp_path)
             rules = rules or fill(wire, others=others)
             assert xgroup(wire, "KEYS", "RULES") == rules
             rules = pause(wire, turn)
-            server.kill()
+            if is_killed:
+                server.kill()
+            else:
+                assert server.terminate() == 0
 
     with ServerProcess.start(*flags) as server, Wire(server.port) as wire:
         check(wire, rules)
