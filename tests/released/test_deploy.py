@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-import os
 import runpy
-import signal
-import subprocess
 from collections import Counter
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from tests.released.test_unfinished import running
 from tests.released.test_upgrade import NEW, last, wait_until_shared  # noqa: F401
 from tests.shards.nodes import Node
-from tests.support.fork_server import FELIXRESP
-from tests.support.repository import ROOT
-from tests.support.server_process import START_TIMEOUT_S, environment
+from tests.support.server_process import START_TIMEOUT_S
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -54,17 +50,8 @@ def write_shop(folder: Path, url: str, notes: Path, **limits: str) -> Path:
     return folder
 
 
-@contextmanager
 def working(folder: Path, release):
-    """Run a worker of that release on the code in the folder."""
-    command = *release, "env", "-C", folder, *FELIXRESP, "worker", "shop:app"
-    env = environment() | {"PYTHONPATH": str(ROOT)}  # A release sets its own.
-    with subprocess.Popen(command, env=env, start_new_session=True) as worker:
-        try:
-            yield worker
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(worker.pid, signal.SIGKILL)
+    return running(folder, "felixresp", "worker", "shop:app", release=release)
 
 
 def test_a_deploy_during_the_upgrade_removes_a_rate_limit(last, database, tmp_path):  # noqa: F811

@@ -18,6 +18,7 @@ from felixresp.tasks import KeyStatus
 from tests.celery.running import ALONE
 from tests.cli.calls import Calls
 from tests.released.versions import numbers
+from tests.support.repository import ROOT
 from tests.support.server_process import START_TIMEOUT_S, ServerProcess, environment
 from tests.support.sweeps import long_after
 from tests.support.waiting import until
@@ -77,13 +78,13 @@ def succeeded_orders(url: str) -> list[str]:
 
 
 @contextmanager
-def running(directory: Path, module: str, *words: str):
-    command = sys.executable, "-m", module, *words
-    with subprocess.Popen(
-        command, cwd=directory, env=environment(), start_new_session=True
-    ) as process:
+def running(directory: Path, module: str, *words: str, release=()):
+    """Run the checkout's code in the directory, or that of a release's wrapper."""
+    command = *release, "env", "-C", directory, sys.executable, "-m", module, *words
+    env = environment() | {"PYTHONPATH": str(ROOT)}  # A wrapper sets its own path.
+    with subprocess.Popen(command, env=env, start_new_session=True) as process:
         try:
-            yield
+            yield process
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)

@@ -22,7 +22,7 @@ def shortages(ctx: Context) -> list[Reply]:
 
 def checkpoint_errors(ctx: Context) -> Map:
     """Map the checkpoint error, if any, to the number of shards that have it: here 1.
-    Routers of every release merge such maps by adding the numbers."""
+    Routers merge such maps by adding the numbers."""
     error = ctx.space.checkpoint_error[:_ERROR_MAX].encode(errors="replace")
     return Map(((error, 1),) if error else ())
 
