@@ -22,6 +22,7 @@ from felixresp.clock import stamp
 from felixresp.config import Settings
 from felixresp.system.descriptors import is_writable
 from felixresp.system.out_of_memory import describe_error, lacks_memory
+from felixresp.system.private_files import make_private_folder
 
 # A writable pipe or socket accepts this many bytes without blocking.
 _CHUNK_BYTES = select.PIPE_BUF if hasattr(select, "PIPE_BUF") else 512
@@ -51,7 +52,7 @@ def open_log(settings: Settings) -> None:
     if settings.logfile:
         path = Path(settings.dir, settings.logfile)
         if path.parent == Path(settings.dir):
-            path.parent.mkdir(parents=True, exist_ok=True)
+            make_private_folder(path.parent)
         # With O_NONBLOCK, opening a pipe without a reader fails instead of blocking.
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK | os.O_NOCTTY
         old, _Log.file = _Log.file, os.fdopen(os.open(path, flags, _FILE_MODE), "w")

@@ -23,6 +23,7 @@ _JOINED = re.compile(
 )
 _ASSIGNED = re.compile(r"(pas+(w\w*)?|pwd)\s*=", re.IGNORECASE)
 _CREDENTIALS = re.compile(r"(^|:/+)[^/:]*:[^/]*@|://.*@", re.DOTALL)
+_PASSWORD_BEFORE_HOST = re.compile(r"://[^/:@]*:[^/]*@")
 _NAME = re.compile(r"(?!.*(requirepass|file.pass).)[a-z][\w-]{0,63}", re.I | re.ASCII)
 _URL = re.compile(r"[^:]*://([^/?#]*)([^?#]*)\??([^#]*)(.*)", re.DOTALL)
 _HOST = re.compile(r"(\[[^]]*\]|[^:@]*)(:([0-9]{0,5}))?")
@@ -36,6 +37,10 @@ _NEWLINE_IN_URL = re.compile(
 
 def may_hold_password(text: str) -> bool:
     return any(found.search(text) for found in (_JOINED, _ASSIGNED, _CREDENTIALS))
+
+
+def url_has_password(url: str) -> bool:
+    return any(found.search(url) for found in (_PASSWORD_BEFORE_HOST, _ASSIGNED))
 
 
 def ends_in_newline(password: str) -> bool:

@@ -41,6 +41,7 @@ from felixresp.storage.local.shards.shard_file import (
 )
 from felixresp.storage.local.shards.shard_identity import IDENTITY_FILE, write_identity
 from felixresp.storage.local.store import JournalStore
+from felixresp.system.private_files import make_private_folder, private_file_mode
 
 _JOURNAL: Final = ("journal-[0-9]*[0-9]", "filling-[0-9]*[0-9]", "reached")
 # These tables belong to no key, so every new shard gets all of them. When it opens, a
@@ -139,7 +140,7 @@ def _filtered(records: Reader, values: Collection[bytes]) -> Reader:
 def _new_folder(directory: Path, shard: int) -> Path:
     folder = shard_folder(directory, shard)
     marker = folder / NEW_FOLDER
-    folder.mkdir(exist_ok=True)
+    make_private_folder(folder)
     names = {path.name for path in folder.iterdir()} - {"lost+found"}
     if names and NEW_FOLDER not in names:
         msg = f"{folder} has data that is not in the map; move it away"
@@ -147,7 +148,7 @@ def _new_folder(directory: Path, shard: int) -> Path:
 
     # Make the marker durable before any data. Otherwise, after a crash, the next run
     # would refuse the folder as unknown data.
-    marker.touch()
+    marker.touch(private_file_mode(folder))
     for path in (folder, directory):
         Disk().sync_directory(path)
 

@@ -17,6 +17,7 @@ from felixresp.storage.checkpoint.backup_file import BackupFile
 from felixresp.storage.checkpoint.backup_folder import INDEX, read_index
 from felixresp.storage.checkpoint.missing_payloads import MissingPayload
 from felixresp.system.files import fsync, sync_directory
+from felixresp.system.private_files import make_private, make_private_folder
 
 _NAME = "before-damage"
 
@@ -45,7 +46,7 @@ def keep_older(path: Path, missing: Sequence[MissingPayload]) -> Path | None:
     _remove(unfinished)
     try:
         if path.is_dir():
-            unfinished.mkdir()
+            make_private_folder(unfinished)
             for file in [*files, path / INDEX]:
                 _copy(file, unfinished / file.name)
             sync_directory(unfinished)
@@ -72,6 +73,7 @@ def _copy(source: Path, target: Path) -> None:
         new.flush()
         fsync(new.fileno())
     shutil.copystat(source, target)
+    make_private(target)
 
 
 def _remove(path: Path) -> None:

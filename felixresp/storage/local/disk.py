@@ -13,6 +13,7 @@ from pathlib import Path
 from felixresp.storage.base import Locked, StoreError
 from felixresp.storage.local.damage.file_errors import NO_SPACE, next_step
 from felixresp.system import files
+from felixresp.system.private_files import make_private_folder, open_private
 from felixresp.system.processes import is_running
 
 _LOCK = "lock"
@@ -78,6 +79,18 @@ def used_bytes(folder: Path) -> int:
     return total
 
 
+def write_durably(path: Path, text: str) -> None:
+    """Replace a file atomically. Raises OSError."""
+    new = path.with_name(path.name + ".new")
+    with open(new, "w", opener=open_private) as file:
+        file.write(text)
+        file.flush()
+        files.fsync(file.fileno())
+    # Rename only after the fsync, or a crash could leave an empty file in its place.
+    new.replace(path)
+    files.sync_directory(path.parent)
+
+
 class Lock:
     """An exclusive lock on the data directory. Raises Locked or StoreError."""
 
@@ -85,7 +98,7 @@ class Lock:
         self._file = -1
         try:
             _make_directory(directory, disk)
-            self._file = os.open(directory / _LOCK, os.O_RDWR | os.O_CREAT, 0o644)
+            self._file = open_private(directory / _LOCK, os.O_RDWR | os.O_CREAT)
             files.lock(self._file)
             self._write_pid()
         except BlockingIOError:
@@ -132,6 +145,6 @@ def _make_directory(directory: Path, disk: Disk) -> None:
     """Create the directory and its parents so that they survive a power loss."""
     path = directory.absolute()
     new = [folder for folder in (path, *path.parents) if not folder.exists()]
-    directory.mkdir(parents=True, exist_ok=True)
+    make_private_folder(directory)
     for folder in new:
         disk.sync_directory(folder.parent)

@@ -47,6 +47,11 @@ from felixresp.storage.local.lmdb_tables import ENGINE, PAYLOADS, SLICES, STATE
 from felixresp.storage.local.lmdb_writer import RowWriter
 from felixresp.system.files import allocate, has_record_lock
 from felixresp.system.out_of_memory import describe_error, lacks_memory
+from felixresp.system.private_files import (
+    make_private_folder,
+    open_private,
+    private_file_mode,
+)
 
 _FOLDER = "lmdb"
 _MAP_BYTES = 2**40  # An upper limit; the file grows as needed.
@@ -83,8 +88,8 @@ def _preallocate_lock(folder: Path) -> None:
     LMDB maps it, and writing to a mapped page on a full disk kills the process
     (SIGBUS).
     """
-    folder.mkdir(exist_ok=True)
-    file = os.open(folder / "lock.mdb", os.O_RDWR | os.O_CREAT, 0o644)
+    make_private_folder(folder)
+    file = open_private(folder / "lock.mdb", os.O_RDWR | os.O_CREAT)
     try:
         allocate(file, 0, _LOCK_BYTES)
     except OSError as error:
@@ -114,7 +119,10 @@ def _create(file: Path, disk: Disk) -> None:
     """
     new = file.with_name("creating")
     disk.remove(new)
-    with lmdb.open(str(new), subdir=False, lock=False, lib_version=ENGINE) as env:
+    mode = private_file_mode(file.parent)
+    with lmdb.open(
+        str(new), subdir=False, lock=False, mode=mode, lib_version=ENGINE
+    ) as env:
         # Sync before the rename, or a power cut could leave a torn data.mdb.
         env.sync(True)
     disk.rename(new, file)
@@ -122,7 +130,8 @@ def _create(file: Path, disk: Disk) -> None:
 
 def _open_environment(folder: Path) -> lmdb.Environment:
     """Open LMDB with the largest map, or with half of a limited address space."""
-    open_map = partial(lmdb.open, str(folder), max_dbs=len(_NAMES))
+    mode = private_file_mode(folder)
+    open_map = partial(lmdb.open, str(folder), max_dbs=len(_NAMES), mode=mode)
     map_bytes = _MAP_BYTES
     while True:
         try:

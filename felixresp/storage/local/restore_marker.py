@@ -12,6 +12,7 @@ from typing import Final
 from felixresp.storage.base import Unfinished
 from felixresp.storage.local.damage.file_errors import unusable
 from felixresp.system.files import fsync, sync_directory
+from felixresp.system.private_files import open_private
 
 _NAME: Final = "restore-unfinished"
 _NAMES: Final = _NAME, "shards-unfinished"  # The second name is from before 0.6.0.
@@ -39,7 +40,7 @@ class MarkerFile:
         return {}
 
     def write(self, commits: Mapping[int, int]) -> None:
-        with self._changing(), self._path.open("w") as file:
+        with self._changing(), open(self._path, "w", opener=open_private) as file:
             json.dump(list(commits.items()), file)
             file.flush()
             fsync(file.fileno())

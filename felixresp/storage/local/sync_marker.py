@@ -25,6 +25,7 @@ from felixresp.storage.formats.frames import (
     segment_path,
 )
 from felixresp.storage.local.disk import Disk
+from felixresp.system.private_files import open_private
 
 _NAME: Final = "reached"
 # The segment that the database points to may be missing because the database is wrong.
@@ -43,7 +44,7 @@ class SyncMarker:
 
     def __init__(self, directory: Path, disk: Disk, position: Position) -> None:
         self._disk = disk
-        self._file = os.open(directory / _NAME, os.O_RDWR | os.O_CREAT, 0o644)
+        self._file = open_private(directory / _NAME, os.O_RDWR | os.O_CREAT)
         try:
             disk.write(self._file, _encode(*position), 0)
             disk.sync(self._file)

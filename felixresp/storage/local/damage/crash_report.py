@@ -11,6 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
+from felixresp.system.private_files import open_private
+
 
 class CrashReport:
     """A file beside the database that gets the traceback of a fatal signal."""
@@ -31,7 +33,7 @@ class CrashReport:
         with suppress(OSError):
             self._path.unlink(missing_ok=True)
             if not faulthandler.is_enabled():
-                self._file = self._path.open("wb")
+                self._file = open(self._path, "wb", opener=open_private)  # noqa: SIM115
                 faulthandler.enable(self._file)
 
     def end(self) -> None:

@@ -13,6 +13,7 @@ from felixresp.storage.checkpoint.image import WriteFailed
 from felixresp.storage.formats.codec import Undecodable, UnknownChange
 from felixresp.storage.formats.fields import describe_unknown
 from felixresp.storage.local.disk import Disk, Lock, lock_holder
+from felixresp.storage.local.permissions import make_store_private
 from felixresp.storage.local.repair import files
 from felixresp.storage.local.repair.folder import FolderRepair
 from felixresp.storage.local.repair.origin import was_used
@@ -51,6 +52,7 @@ class Repair:
     def install(self) -> list[Path]:
         """Install the repair, and return the folders in which the damaged files are
         kept. Raises OSError."""
+        make_store_private(self._directory)
         kept = [each.install() for each in self._folders]
         for path, text in self._rewrites.items():
             old = [path] if path.exists() else []

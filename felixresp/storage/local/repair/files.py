@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
-import stat
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -25,6 +24,11 @@ from felixresp.storage.formats.frames import (
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.system.files import fsync, sync_directory
+from felixresp.system.private_files import (
+    make_private_folder,
+    open_private,
+    private_file_mode,
+)
 
 REPORT_FILE = "report.txt"
 _SCRATCH = "repairing"
@@ -90,7 +94,7 @@ def keep_aside(folder: Path, paths: list[Path], report: str) -> Path:
             os.link(path, aside / path.name)
         except OSError:  # Another file system, or one without links.
             copy = aside / f"{path.name}.new"
-            with path.open("rb") as old, open(copy, "xb", opener=_open_private) as new:
+            with path.open("rb") as old, open(copy, "xb", opener=open_private) as new:
                 shutil.copyfileobj(old, new)
             _replace(copy, aside / path.name, path)
 
@@ -102,7 +106,7 @@ def write_file(path: Path, data: bytes, model: Path) -> None:
     """Replace a file durably, by one with the owner and mode of ``model``."""
     new = path.with_name(f"{path.name}.new")
     new.unlink(missing_ok=True)
-    with open(new, "xb", opener=_open_private) as file:
+    with open(new, "xb", opener=open_private) as file:
         file.write(data)
     _replace(new, path, model)
 
@@ -117,12 +121,8 @@ def take_owner(path: Path, model: Path) -> None:
         os.lchown(path, -1, wanted.st_gid)
 
 
-def _open_private(path: str, flags: int) -> int:
-    return os.open(path, flags, 0o600)
-
-
 def _replace(new: Path, target: Path, model: Path) -> None:
-    new.chmod(model.stat().st_mode & 0o666)
+    new.chmod(model.stat().st_mode & private_file_mode(target.parent))
     take_owner(new, model)
     # Sync before the rename, or a power cut could leave the target with partial data.
     # The rename itself is durable only once the folder is synced.
@@ -133,6 +133,6 @@ def _replace(new: Path, target: Path, model: Path) -> None:
 
 
 def _make_folder(path: Path, owner: Path) -> None:
-    path.mkdir(stat.S_IMODE(path.parent.stat().st_mode))
+    make_private_folder(path)
     take_owner(path, owner)
     sync_directory(path.parent)

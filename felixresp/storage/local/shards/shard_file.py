@@ -25,8 +25,9 @@ from felixresp.storage.base import Corrupt, Misplaced
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
 from felixresp.storage.local.damage import advice
 from felixresp.storage.local.damage.file_errors import unusable
-from felixresp.storage.local.disk import Disk, Lock, lock_holder
+from felixresp.storage.local.disk import Disk, Lock, lock_holder, write_durably
 from felixresp.storage.local.lmdb_file import database_path
+from felixresp.storage.local.permissions import make_store_private
 from felixresp.storage.local.restore_marker import refuse_unfinished
 from felixresp.storage.local.shards.shard_contents import check_contents, opened
 from felixresp.storage.local.shards.shard_identity import (
@@ -36,10 +37,10 @@ from felixresp.storage.local.shards.shard_identity import (
     read_identity,
     require_data,
     require_identity,
-    write_durably,
     write_identity,
 )
 from felixresp.storage.survey import Homes, Machine, Report, Running, Survey
+from felixresp.system.private_files import open_private
 
 MAP_FILE: Final = advice.MAP_FILE
 NEW_FOLDER: Final = "unfinished"  # A file that marks a folder as not in the map yet.
@@ -272,6 +273,7 @@ class ShardFile:
     async def create(self, count: int, *, is_target: bool = False) -> None:
         directory = self._directory
         self._lock = Lock(directory, Disk())
+        make_store_private(directory)
         if not is_target:
             refuse_unfinished(directory)
 
@@ -329,7 +331,8 @@ class ShardFile:
         if merged != old:
             new = self._directory / f"{_REPORTS_FILE}.new"
             with suppress(OSError):
-                new.write_text(json.dumps(merged))
+                with open(new, "w", opener=open_private) as file:
+                    json.dump(merged, file)
                 new.replace(self._directory / _REPORTS_FILE)
 
     async def read_reports(self) -> Mapping[int, Report]:

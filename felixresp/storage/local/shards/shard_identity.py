@@ -12,9 +12,8 @@ from felixresp.storage.base import Misplaced
 from felixresp.storage.formats.frames import segment_numbers
 from felixresp.storage.local.damage.advice import with_repair
 from felixresp.storage.local.damage.file_errors import unusable
-from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.disk import write_durably
 from felixresp.storage.local.lmdb_file import database_path
-from felixresp.system.files import fsync
 
 IDENTITY_FILE: Final = "identity.json"
 # An operator creates this file to start a shard without its lost keys.
@@ -113,15 +112,3 @@ def require_identity(folder: Path, expected: Identity, map_path: Path) -> None:
     if found and sum(map(ne, found.store, expected.store)) == 1:
         msg = with_repair(msg, folder)
     raise Misplaced(msg)
-
-
-def write_durably(path: Path, text: str) -> None:
-    """Replace a file atomically. Raises OSError."""
-    new = path.with_name(path.name + ".new")
-    with new.open("w") as file:
-        file.write(text)
-        file.flush()
-        fsync(file.fileno())
-    # Rename only after the fsync, or a crash could leave an empty file in its place.
-    new.replace(path)
-    Disk().sync_directory(path.parent)

@@ -13,6 +13,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from felixresp.storage.formats.records import CHECK_BYTES, checksum_ok, seal
+from felixresp.system.private_files import open_private
 
 _NAME: Final = "disk-reserves"
 _FIELDS: Final = Struct("<QQ")  # The device, and the bytes reserved on it.
@@ -38,7 +39,7 @@ class SharedDisk(NamedTuple):
 
     def _exchange(self, own: bytes) -> list[bytes]:
         """Write this shard's row, and return the other rows."""
-        file = os.open(self.directory / _NAME, os.O_RDWR | os.O_CREAT, 0o644)
+        file = open_private(self.directory / _NAME, os.O_RDWR | os.O_CREAT)
         try:
             with suppress(OSError):
                 os.pwrite(file, own, self.shard * _ROW_BYTES)
