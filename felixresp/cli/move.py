@@ -18,9 +18,9 @@ from felixresp.cli.offline_store import (
 from felixresp.cli.shards import transfer
 from felixresp.cli.target import filling_one
 from felixresp.commands.error_texts import escaped
+from felixresp.server.failover.stored_rows import copy_users
 from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.filling import checkpoint
-from felixresp.storage.shared import SAVED_VALUES, USERS_VERSION, SharedStore
 from felixresp.system.support import require_posix
 
 _DESCRIPTION = (
@@ -58,7 +58,7 @@ async def _move(source: str, target: str, store_allow: str) -> str:
             checkpoint(old)
             with old.image.reader() as records:
                 fill(new, new_keys, records, old_keys.ledger.next_number)
-            not_moved = old.load_settings() if isinstance(old, SharedStore) else {}
+            not_moved = copy_users(old, new)
 
     count = sum(len(database) for database in old_keys.databases)
     return _summary(count, old.place, new.place, not_moved)
@@ -66,7 +66,7 @@ async def _move(source: str, target: str, store_allow: str) -> str:
 
 def _summary(count: int, old: str, new: str, not_moved: Collection[bytes]) -> str:
     summary = f"moved {count} keys from {old} to {new}"
-    if not_moved := set(not_moved) - {SAVED_VALUES, USERS_VERSION}:
+    if not_moved:
         names = ", ".join(escaped(name).decode() for name in sorted(not_moved))
         summary += f"; what was set at run time is not moved: {names}"
     return summary

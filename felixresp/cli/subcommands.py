@@ -51,6 +51,7 @@ SUBCOMMANDS = {
     "restore": Subcommand("restore", "restore a backup into an empty store"),
     "repair": Subcommand("repair", "keep what is readable in a damaged data directory"),
     "move": Subcommand("move", "copy a stopped server's data to another store"),
+    "reset-users": Subcommand("reset_users", "drop a stopped server's stored users"),
     "shards": Subcommand("shards.command", "list or split the shards of a store"),
     "completion": Subcommand("completion", "print a shell completion script"),
     "help": Subcommand("help", "show this help, or the help of a command"),

@@ -15,7 +15,7 @@ import logging
 import os
 import signal
 import socket
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from threading import Event, Thread
 from typing import Any, Final
@@ -41,8 +41,16 @@ MESSAGE_BYTES_MAX: Final = 128 * 1024
 
 def encode_launch(settings: Settings, secret: str, listeners: Sequence[int]) -> bytes:
     values = {r.attribute: getattr(settings, r.attribute) for r in SETTINGS.values()}
-    users = {name: os.fsdecode(line) for name, line in settings.users.items()}
+    users = [
+        _converted(settings.users, os.fsdecode),
+        _converted(settings.user_flags, os.fsdecode),
+        settings.password_flag,
+    ]
     return json.dumps([values, settings.file, users, secret, listeners]).encode()
+
+
+def _converted(lines: Mapping[str, Any], convert: Callable[[Any], Any]) -> Any:
+    return {name: convert(line) for name, line in lines.items()}
 
 
 def write_launch(file: int, launch: bytes) -> None:
@@ -92,7 +100,9 @@ class Child:
         values, settings_file, users, secret, listeners = _read_launch(self._file)
         self.settings = Settings(**values)
         self.settings.file = settings_file
-        self.settings.users = {user: os.fsencode(line) for user, line in users.items()}
+        file_users, user_flags, self.settings.password_flag = users
+        self.settings.users = _converted(file_users, os.fsencode)
+        self.settings.user_flags = _converted(user_flags, os.fsencode)
         self.secret: str = secret  # For the preamble of a connection to a shard.
         # A router's sockets, which listen already. All routers share them.
         self.listeners = [socket.socket(fileno=number) for number in listeners]

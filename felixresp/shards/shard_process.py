@@ -15,8 +15,8 @@ from typing import Final
 from felixresp import app
 from felixresp.clock import seconds
 from felixresp.commands.error_texts import not_rewritten
-from felixresp.config import SETTINGS
 from felixresp.log import RESTARTED, log_line, restart_process, stop_was_requested
+from felixresp.server.failover.shared_settings import SHARED_SETTINGS
 from felixresp.server.net.event_loop import Loop
 from felixresp.server.server import Server
 from felixresp.shard_map import OwnShard
@@ -88,13 +88,13 @@ def _folder(directory: Path, shard: OwnShard) -> Path:
     return folder
 
 
-def _tell_saved(child: Child, path: str) -> None:
+def _tell_saved(child: Child) -> None:
     """Tell the supervisor which settings CONFIG REWRITE has saved. Raises CommandError.
 
     A saved ACL file needs no message: each process that starts reads it itself.
     """
     names = " ".join(child.settings.changed)
-    if path == child.settings.file and not child.tell(f"{SAVED}={names}"):
+    if not child.tell(f"{SAVED}={names}"):
         reason = "the file is written, but the supervisor does not answer"
         raise not_rewritten(reason)
 
@@ -140,11 +140,7 @@ class _Reporter:
         """Hash the settings and users that all shards should share. The hash includes
         the secret, so that it gives no hint of the passwords."""
         settings = self._server.settings
-        values = [
-            settings.get(name)
-            for name, row in SETTINGS.items()
-            if not (row.fixed or row.local)
-        ]
+        values = [settings.get(name) for name in SHARED_SETTINGS]
         users = sorted(bytes(user) for user in self._server.users.all())
         text = repr((self._shard.secret, values, users))
         return sha256(text.encode()).hexdigest()[:8]

@@ -19,11 +19,12 @@ from felixresp import __version__, build_info
 from felixresp.app import StartError, listening_addresses
 from felixresp.clock import seconds
 from felixresp.commands.ports import is_local, port_in
-from felixresp.config import SETTINGS, InvalidSetting, Settings
+from felixresp.config import InvalidSetting, Settings
 from felixresp.log import LogHandler, log_line, reopen_log
 from felixresp.server.config_files.settings_file import BadFile
 from felixresp.server.config_files.settings_rewrite import take_saved
 from felixresp.server.failover.peer_checks import PeerChecks
+from felixresp.server.failover.shared_settings import SHARED_SETTINGS
 from felixresp.server.housekeeping.full_gc import collect_daily
 from felixresp.server.net.addresses import bind_addresses, unlink_unix_socket
 from felixresp.server.net.client_ports import ClientPorts
@@ -376,13 +377,13 @@ class Supervisor:
 
     def _take_saved(self, names: Sequence[str]) -> None:
         """Take the settings that CONFIG REWRITE has saved, for children that start
-        later. Other edits of the file are ignored. PostgreSQL keeps the users and the
-        shared settings itself."""
+        later. Other edits of the file are ignored. PostgreSQL keeps the shared settings
+        itself."""
         settings = self._settings
         if settings.store:
-            names = [name for name in names if SETTINGS[name].local]
+            names = [name for name in names if name not in SHARED_SETTINGS]
         try:
-            take_saved(settings, names, users=not settings.store)
+            take_saved(settings, names)
             for (kind, _), child in self._children.items():
                 child.update(self._launch(kind))
         except (BadFile, OSError) as error:

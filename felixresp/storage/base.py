@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from felixresp.config import Settings
 from felixresp.engine.changes import Change
@@ -181,6 +181,14 @@ class Statistics:
         self.rewrites = Rewrites()
 
 
+class SharedSettings(NamedTuple):
+    """A setting's or user's ``value`` set at run time, and the one that the server
+    started with."""
+
+    started: bytes
+    value: bytes
+
+
 def new_keyspace(settings: Settings) -> Keyspace:
     """Return an empty keyspace for ``Store.open``, with unpredictable receipts."""
     return Keyspace(settings, partial(secrets.randbits, 64))
@@ -198,6 +206,18 @@ class Store(Protocol):
         """Lock the store and bring ``keyspace`` to its last durable state.
 
         Raises Locked, Corrupt, LaterRelease or StoreError.
+        """
+        ...
+
+    def load_settings(self) -> Mapping[bytes, SharedSettings]:
+        """Return the settings and users that were changed at run time. This may come
+        before ``open``, and locks the store too. Raises StoreError."""
+        ...
+
+    def save_settings(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
+        """Store changed settings and users atomically and durably; None removes one.
+
+        ``load_settings`` must come first. Raises StoreError, and then stores nothing.
         """
         ...
 

@@ -6,19 +6,12 @@ One server is the primary and owns the data; the others are standbys.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Sequence
 from typing import NamedTuple
 
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.checkpoint.checkpointer import Checkpointer
 from felixresp.storage.formats.records import State
-
-# A pseudo-setting that only shards store: the version of the ACL users, by which they
-# keep their users in sync (server/bus/user_sync.py).
-USERS_VERSION = b"users version"
-# Another pseudo-setting: which of the values set at run time were saved to a file by
-# CONFIG REWRITE or ACL SAVE (server/failover/saved_values.py).
-SAVED_VALUES = b"saved values"
 
 
 class Primary(NamedTuple):
@@ -36,13 +29,6 @@ class Peer(NamedTuple):
     port: int
     redirect_port: int
     sentinel_port: int
-
-
-class SharedSettings(NamedTuple):
-    """A setting's ``value`` set at run time, and the one the server started with."""
-
-    started: bytes
-    value: bytes
 
 
 class Slots(NamedTuple):
@@ -116,14 +102,3 @@ class SharedStore(ABC):
         """Yield the last checkpoint as a backup file, and None while the next chunk is
         not there yet. Raises StoreError, also if the stored checkpoint is not the one
         with ``state``."""
-
-    @abstractmethod
-    def load_settings(self) -> Mapping[bytes, SharedSettings]:
-        """Return the settings that primaries changed at run time. Raises StoreError."""
-
-    @abstractmethod
-    def save_settings(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
-        """Store changed settings atomically for the next primary; None removes one.
-
-        Raises StoreError, and then stores nothing.
-        """

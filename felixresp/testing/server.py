@@ -104,7 +104,7 @@ class Server:
         and users, and its clock stays as far ahead as it was. As in any crash, running
         jobs are redelivered, unless their group has ``durable-claims``.
 
-        With ``--aclfile`` it reads its users from that file again.
+        With ``--aclfile`` it applies the edits of that file.
         Afterwards ``advance`` and ``reset`` sign in again, as the default user with
         ``requirepass``. So they fail if an ACL rule has locked that user.
 
@@ -158,10 +158,9 @@ class Server:
 
 def _read_state(control: Control) -> State:
     words = [os.fsdecode(word) for word in control.send(("CONFIG", "GET", "*"))]
-    users = [os.fsdecode(line) for line in control.send(("ACL", "LIST"))]
     ahead = re.search(rb"clock_ahead_ms:(\d+)", control.send(("INFO", "server")))
     settings = dict(zip(words[::2], words[1::2], strict=True))
-    return State(settings, users, int(ahead[1]) if ahead else 0)
+    return State(settings, int(ahead[1]) if ahead else 0)
 
 
 def _save(control: Control) -> None:

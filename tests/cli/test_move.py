@@ -9,7 +9,7 @@ import pytest
 
 from felixresp.cli import main
 from felixresp.config import Settings
-from felixresp.storage.shared import SharedSettings
+from felixresp.storage.base import SharedSettings
 from tests.storage.harness import JournalHarness, small
 from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import ALONE, store_flags

@@ -8,7 +8,7 @@ then it may also turn out fenced or in doubt.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -17,7 +17,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
-from felixresp.storage.base import Batch, Failure, Recovered, Statistics
+from felixresp.storage.base import Batch, Failure, Recovered, SharedSettings, Statistics
 from felixresp.storage.formats.codec import Decoder, encode_changes
 
 
@@ -45,10 +45,18 @@ class MemoryStore:
         self._settings = settings
         self._deferred = deferred
         self._kept: list[bytes] = []
+        self._rows: dict[bytes, SharedSettings] = {}
         self._waiting: deque[_Waiting] = deque()
         self._seq = self._ticks = 0
         self._refuses = False
         self._kept_in_doubt: bool | None = None
+
+    def load_settings(self) -> Mapping[bytes, SharedSettings]:
+        return self._rows
+
+    def save_settings(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
+        both = {**self._rows, **changed}
+        self._rows = {name: row for name, row in both.items() if row is not None}
 
     def open(self, keyspace: Keyspace) -> Recovered:
         """What was not finished is lost."""

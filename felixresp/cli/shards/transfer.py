@@ -13,6 +13,7 @@ from felixresp.cli.offline_store import (
 )
 from felixresp.cli.target import Target
 from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.server.failover.stored_rows import copy_users
 from felixresp.shard_map import Shard, key_slot
 from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile, check_head
@@ -20,7 +21,6 @@ from felixresp.storage.checkpoint.backup_folder import read_index
 from felixresp.storage.filling import checkpoint
 from felixresp.storage.local.shards.shard_file import shard_directory
 from felixresp.storage.local.shards.shard_identity import set_narrowed
-from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import is_url, open_map
 from felixresp.storage.survey import StoredMap
 
@@ -60,14 +60,14 @@ async def move(
     with closing(open_map(settings_for(source, store_allow))) as old_map:
         # This leaves an existing map as it is, and locks a data directory.
         await old_map.create(1)
-        olds = await _stopped_shards(old_map)
+        olds = await stopped_shards(old_map)
         async with _filling(location, store_allow, len(olds)) as (target, news):
             for old_shard, new_shard in zip(olds, news, strict=True):
                 count += _move_shard(
                     (source, old_shard), (target, new_shard), store_allow, settings
                 )
 
-            if await _stopped_shards(old_map) != olds:
+            if await stopped_shards(old_map) != olds:
                 msg = f"{old_map.place} has grown meanwhile"
                 raise StoreError(msg)
     return count, old_map.place, target.place, settings
@@ -86,8 +86,7 @@ def _move_shard(
         new, new_keys = target.open_empty(new_shard)
         with closing(new), old.image.reader() as records:
             fill(new, new_keys, records, old_keys.ledger.next_number)
-        if isinstance(old, SharedStore):
-            settings.update(old.load_settings())
+            settings.update(copy_users(old, new))
 
     # After a split, the source shard may still hold the other half's keys. Mark the
     # copy as narrowed, so that its server drops them.
@@ -128,7 +127,7 @@ async def _filling(
                 target.begin()
 
         await stored.create(count, is_target=True)
-        shards = await _stopped_shards(stored)
+        shards = await stopped_shards(stored)
         if len(shards) != count:
             msg = (
                 f"{stored.place} was used with another number of shards than {count}:"
@@ -144,7 +143,7 @@ async def _filling(
         target.finish()
 
 
-async def _stopped_shards(stored: StoredMap) -> list[Shard]:
+async def stopped_shards(stored: StoredMap) -> list[Shard]:
     """Return the shards, sorted by ID. Raises StoreError if a node is running."""
     survey = await stored.survey()
     for (host, port), alive in survey.machines.items():

@@ -35,7 +35,7 @@ def serve(directory: str, flags: Sequence[str], state: State) -> None:
     # Set the clock first, because recovery reads it.
     clock.set_ahead(state.clock_ahead_ms)
     try:
-        app.run(settings, partial(_on_ready, settings), clock)
+        app.run(settings, partial(_on_ready, settings, state), clock)
     except app.StartError as error:
         sys.exit(str(error))
 
@@ -71,10 +71,10 @@ def _refuse(reason: str) -> NoReturn:
 def _restore(settings: Settings, state: State) -> None:
     for name, row in SETTINGS.items():
         text = state.settings.get(name)
-        if text is not None and not row.fixed and text != settings.get(name):
-            settings.set(name, text)
-    if state.users and not settings.aclfile:
-        settings.users = {line.split()[1]: os.fsencode(line) for line in state.users}
+        # The directory has the password. Here it would count as an edit of the flag.
+        is_restored = text is not None and not row.fixed and name != "requirepass"
+        if is_restored and text != settings.get(name):
+            settings.set(name, state.settings[name])
 
 
 def _choose_port(settings: Settings) -> None:
@@ -88,7 +88,9 @@ def _choose_port(settings: Settings) -> None:
             settings.port = probe.getsockname()[1]
 
 
-def _on_ready(settings: Settings, ready_line: str) -> None:
+def _on_ready(settings: Settings, state: State, ready_line: str) -> None:
+    # The directory has only the password's hash, and the next restart needs its text.
+    settings.requirepass = state.settings.get("requirepass", settings.requirepass)
     Thread(target=_stop_with_parent, daemon=True).start()
     with suppress(BrokenPipeError):  # The parent has ended, so the server stops.
         os.write(1, f"{READY}{_url(settings, ready_line)}\n".encode())

@@ -15,7 +15,6 @@ class State(NamedTuple):
     """What a restart keeps, although the data directory does not hold it."""
 
     settings: Mapping[str, str] = {}  # As CONFIG GET has them.
-    users: Sequence[str] = ()  # The lines of ACL LIST.
     clock_ahead_ms: int = 0
 
 

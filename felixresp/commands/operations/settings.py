@@ -77,7 +77,7 @@ def _set(ctx: Context, args: Args) -> Reply:
     values = _parse_values(ctx, args)
     activate_certificates = _read_certificates(ctx, values)
 
-    # Store the values for the next primary. requirepass changes the default user, so it
+    # Store the values for the next server. requirepass changes the default user, so it
     # also needs a new version of the users, which the shards share.
     with new_version(ctx) if "requirepass" in values else nullcontext():
         ctx.server.keep_settings(values)

@@ -51,8 +51,8 @@ def new_version(ctx: Context) -> Iterator[bool]:
     shard, users = ctx.client.shard, ctx.server.users
     before = users.version
     if shard is not None and shard.id == 0 and is_for_all_shards(ctx):
-        # With a data directory, a restart forgets the version. Using the time keeps the
-        # new version above those from before the restart.
+        # Shard 0 may have lost its data, and its version with it. Using the time keeps
+        # the new version above those of the other shards.
         users.version = max(before + 1, ctx.wall_us)
     try:
         yield users.version != before

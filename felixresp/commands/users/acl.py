@@ -153,10 +153,14 @@ def log(ctx: Context, args: Args) -> Reply:
 
 def save(ctx: Context, _args: Args) -> Reply:
     _users_file(ctx)
+    users = ctx.server.users
+    lines = users.dump()
     try:
-        ctx.server.users_file.write(ctx.server.users.dump())
+        ctx.server.users_file.write(lines)
     except OSError:
         raise CommandError(USERS_NOT_SAVED) from None
+
+    users.set_configured(users.configured._replace(lines=lines))
     return OK
 
 

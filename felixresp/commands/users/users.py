@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
+from typing import NamedTuple
 
 from felixresp.commands.command import Command
 from felixresp.commands.context import Client
@@ -28,6 +29,7 @@ from felixresp.commands.users.acl_texts import (
     unknown_rule_at,
     unmatched_in_line,
 )
+from felixresp.commands.users.edits import after_load, with_edited_passwords
 from felixresp.commands.users.rules import (
     Catalog,
     RuleError,
@@ -35,7 +37,7 @@ from felixresp.commands.users.rules import (
     change_user,
     joined,
 )
-from felixresp.commands.users.user import DEFAULT_USER, User
+from felixresp.commands.users.user import DEFAULT_USER, User, digest
 from felixresp.config import Settings
 
 _SPACES = b" \t\r\n"
@@ -54,11 +56,20 @@ class BadUsersFile(Exception):
         self.log_text = log_text or text
 
 
+class Configured(NamedTuple):
+    """What a start makes its users from: the ACL file or the ``user`` lines, and the
+    ``requirepass`` of the flags or the settings file."""
+
+    lines: bytes
+    password: str
+
+
 class Users:
     """All users. ``refusals`` is the ACL log.
 
     ``keep`` is called before each change with the new users (None for a deleted one),
-    so that it can persist them. If it raises, nothing changes.
+    so that it can persist them. If it raises, nothing changes. ``on_configured`` is
+    called when ``configured_users`` has changed.
     """
 
     def __init__(self, commands: Mapping[bytes, Command], settings: Settings) -> None:
@@ -70,7 +81,11 @@ class Users:
         self.refusals = Refusals(settings)
         self.guest = User(DEFAULT_USER)
         self._settings = settings
-        self.default = self._new_default()
+
+        self.on_configured: Callable[[], None] = lambda: None
+        self.set_configured(Configured(b"", settings.requirepass))
+        self.default = User(DEFAULT_USER)
+        self.default.take(self.configured_users[DEFAULT_USER].draft())
         self._users = {DEFAULT_USER: self.default}
 
     def names(self) -> list[bytes]:
@@ -112,9 +127,7 @@ class Users:
     def default_with(self, password: str) -> User:
         """Return a copy of the default user whose only password is this one. An empty
         password means that none is needed."""
-        draft = self.default.draft()
-        self._apply_rules(draft, (b"resetpass", _password_rule(password)))
-        return draft
+        return self._with_password(self.default, password)
 
     def change(self, name: bytes, rules: Sequence[bytes]) -> None:
         """Apply all of the rules of an ACL SETUSER, or none. Raises RuleError."""
@@ -136,14 +149,61 @@ class Users:
         """Serialise all users in the format of the ACL file."""
         return b"".join(bytes(user) + b"\n" for user in self.all())
 
+    def set_configured(self, configured: Configured) -> None:
+        """Remember what the flags and files now define. No user changes."""
+        self.configured = configured
+        self.configured_users = self._parse_configured(configured, b"")
+        self.on_configured()
+
     def load(self, data: bytes, file: bytes) -> list[User]:
         """Replace all users with those of an ACL file; return the removed users.
 
-        Raises BadUsersFile, and then changes nothing. If the file has no default user,
-        it is rebuilt from the settings.
+        Raises BadUsersFile, and then changes nothing.
         """
-        found = self.parse(data, file)
-        found.setdefault(DEFAULT_USER, self._new_default())
+        configured = self.configured._replace(lines=data)
+        found = self._with_revocations(self._parse_configured(configured, file))
+        if found[DEFAULT_USER].no_password:
+            default, password = found[DEFAULT_USER], self._settings.requirepass
+            found[DEFAULT_USER] = self._with_password(default, password)
+
+        removed = self.change_all(found)
+        self.set_configured(configured)
+        return removed
+
+    def _parse_configured(
+        self, configured: Configured, file: bytes
+    ) -> dict[bytes, User]:
+        """Raises BadUsersFile."""
+        found = self.parse(configured.lines, file)
+        default = found.get(DEFAULT_USER) or self._new_default()
+        # ACL SAVE may have written ``nopass`` before there was a password.
+        if default.no_password:
+            default = self._with_password(default, configured.password)
+        return {**found, DEFAULT_USER: default}
+
+    def _with_revocations(self, found: dict[bytes, User]) -> dict[bytes, User]:
+        """Return a file's users, with the changes of run time that loading it keeps."""
+        before = self.configured_users
+
+        # Whoever loads an edited file asks for the edit, and not for the return of old
+        # passwords and deleted users.
+        if _lines_of(found) != _lines_of(before):
+            users = {
+                name: after_load(before.get(name), user, self._users.get(name))
+                for name, user in found.items()
+            }
+            return {name: user for name, user in users.items() if user is not None}
+
+        # An unchanged file undoes all changes, as in Redis. But it has no say in a
+        # password that it leaves to requirepass.
+        default = found[DEFAULT_USER]
+        required = digest(self.configured.password.encode("utf-8", "surrogateescape"))
+        if default.no_password or list(default.passwords) == [required]:
+            default = with_edited_passwords(default, default, self.default)
+        return {**found, DEFAULT_USER: default}
+
+    def change_all(self, found: Mapping[bytes, User]) -> list[User]:
+        """As ``replace_all``, but persist the users first."""
         self.keep({**dict.fromkeys(self._users), **found})
         return self.replace_all(found)
 
@@ -219,14 +279,21 @@ class Users:
 
     def _new_default(self) -> User:
         user = User(DEFAULT_USER)
-        password = _password_rule(self._settings.requirepass)
-        self._apply_rules(user, (*_DEFAULT_RULES, password))
-        user.take(user)  # This recomputes user.unrestricted.
+        self._apply_rules(user, _DEFAULT_RULES)
         return user
+
+    def _with_password(self, user: User, password: str) -> User:
+        draft = user.draft()
+        self._apply_rules(draft, (b"resetpass", _password_rule(password)))
+        return draft
 
     def _apply_rules(self, user: User, rules: Iterable[bytes]) -> None:
         for rule in rules:
             change_user(user, rule, self.catalog, all_channels=self._all_channels)
+
+
+def _lines_of(users: Mapping[bytes, User]) -> set[bytes]:
+    return set(map(bytes, users.values()))
 
 
 def _password_rule(password: str) -> bytes:

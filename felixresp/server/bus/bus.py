@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 # How long a starting shard waits for another's answer. If none answers, a failover
 # takes this much longer.
 _START_S: Final = 0.5
-# The same wait with a data directory, which stores neither users nor settings: the
-# shard can get them only from the others.
+# The same wait with a data directory, which stores no settings: the shard can get them
+# only from the others.
 _RESTART_S: Final = 10.0
 # The wait for all shards to confirm a change of users: as long as the router holds a
 # request.

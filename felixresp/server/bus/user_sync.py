@@ -39,7 +39,7 @@ class UserSync:
         return Frame(self._id, wants_events, self.version, users, messages)
 
     def take(self, frame: Frame) -> None:
-        """Adopt the frame's users if they are newer, as ACL LOAD would."""
+        """Adopt the frame's users if they are newer."""
         server, users, before = self._server, self._server.users, self.version
         if not frame.users or frame.users_version <= before:
             return
@@ -48,7 +48,7 @@ class UserSync:
 
         users.version = frame.users_version
         try:
-            removed = users.load(frame.users, b"")
+            removed = users.change_all(users.parse(frame.users, b""))
         except (BadUsersFile, CommandError) as error:
             users.version = before
             self._retry_ms = server.clock.now_ms() + _RETRY_MS

@@ -15,6 +15,7 @@ from typing import Final
 
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.server.failover.stored_rows import copy_users
 from felixresp.shard_map import Shard, ShardMap, even_shards, key_slot
 from felixresp.shards.grow.refusals import check_growth
 from felixresp.storage.base import StoreError
@@ -41,6 +42,7 @@ from felixresp.storage.local.shards.shard_file import (
 )
 from felixresp.storage.local.shards.shard_identity import IDENTITY_FILE, write_identity
 from felixresp.storage.local.store import JournalStore
+from felixresp.storage.local.stored_users import STORED_USERS_FILE
 from felixresp.system.private_files import make_private_folder, private_file_mode
 
 _JOURNAL: Final = ("journal-[0-9]*[0-9]", "filling-[0-9]*[0-9]", "reached")
@@ -118,6 +120,7 @@ def _copy_keys(
         with closing(store), source.image.reader() as records:
             empty.ledger.know_number(keys.ledger.next_number - 1)
             missing = fill_store(store, empty.ledger.settings, _filtered(records, own))
+            copy_users(source, store)
 
         if missing:
             say(describe_missing(f"shard {dest.id}", missing))
@@ -172,6 +175,6 @@ def _clean_up(directory: Path, shards: Sequence[Shard]) -> None:
 def _remove_data(folder: Path) -> None:
     if (database := database_path(folder).parent).is_dir():
         shutil.rmtree(database)
-    for pattern in _JOURNAL:
+    for pattern in (*_JOURNAL, STORED_USERS_FILE):
         for path in folder.glob(pattern):
             path.unlink()

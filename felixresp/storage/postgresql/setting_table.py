@@ -14,14 +14,13 @@ from hashlib import shake_256
 from secrets import token_bytes
 from typing import Any, Final
 
-from felixresp.storage.base import StoreError
+from felixresp.storage.base import SharedSettings, StoreError
 from felixresp.storage.postgresql.connection.connecting import (
     PG_ERRORS,
     DiskFull,
     TooLarge,
 )
 from felixresp.storage.postgresql.connection.link import Link, Links, Unconfirmed
-from felixresp.storage.shared import SharedSettings
 
 _KEEP_S: Final = 1.0  # How long a write is retried. All clients wait meanwhile.
 _SILENCE_S: Final = 0.6

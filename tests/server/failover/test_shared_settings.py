@@ -23,7 +23,7 @@ from felixresp.server.config_files.acl_file import users_of
 from felixresp.server.config_files.settings_file import SettingsFile
 from felixresp.server.config_files.settings_rewrite import rewrite
 from felixresp.server.failover.shared_settings import load_shared_settings
-from felixresp.storage.shared import SharedSettings
+from felixresp.storage.base import SharedSettings
 from tests.storage.harness import small
 from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import store_flags

@@ -11,7 +11,7 @@ from felixresp.commands.users.user import digest
 from felixresp.commands.users.users import Users
 from felixresp.config import Settings
 from felixresp.server.failover.shared_settings import load_shared_settings
-from felixresp.storage.shared import SharedSettings
+from felixresp.storage.base import SharedSettings
 from tests.server.failover import test_shared_settings
 from tests.storage.harness import small
 from tests.storage.postgresql.harness import PostgresHarness

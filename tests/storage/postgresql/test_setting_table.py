@@ -7,9 +7,8 @@ import threading
 
 import pytest
 
-from felixresp.storage.base import StoreError
+from felixresp.storage.base import SharedSettings, StoreError
 from felixresp.storage.postgresql import setting_table
-from felixresp.storage.shared import SharedSettings
 from tests.storage.harness import small
 from tests.storage.postgresql.harness import PostgresHarness, backend_pid
 from tests.storage.postgresql.proxy import Proxy

@@ -1,0 +1,57 @@
+"""The rows in which a store keeps what was changed at run time, and what the tools do
+with those of a stopped server.
+
+A setting's row has the setting's name.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from felixresp.server.failover.saved_values import SavedValues
+from felixresp.storage.base import SharedSettings, Store
+
+USER: Final = b"user "  # The prefix of a user's row; no setting's name starts with it.
+# Only shards store this row. It has the version of the users, by which they keep them
+# in sync (server/bus/user_sync.py), and a digest of the users that they started with.
+USERS_VERSION: Final = b"users version"
+# This row says which values were saved to a file (saved_values.py).
+SAVED_VALUES: Final = b"saved values"
+# Release 0.10.0 stored the password itself in this row. The default user's row has its
+# hash, so this one is deleted.
+CLEAR_PASSWORD: Final = b"requirepass"
+
+
+def copy_users(source: Store, target: Store) -> set[bytes]:
+    """Copy the stored users. Return the names of the settings, which are not copied.
+    Raises StoreError."""
+    rows = source.load_settings()
+    users = {name: row for name, row in rows.items() if _is_about_users(name)}
+    if users:
+        target.load_settings()
+        target.save_settings(users)
+    return rows.keys() - users.keys() - {CLEAR_PASSWORD}
+
+
+def drop_users(store: Store) -> set[bytes]:
+    """Delete the stored users, and return the names of their rows. Raises
+    StoreError."""
+    rows = store.load_settings()
+    users = {name for name in rows if name.startswith(USER)}
+    changed: dict[bytes, SharedSettings | None] = dict.fromkeys(
+        [*users, USERS_VERSION, CLEAR_PASSWORD]
+    )
+
+    # The saved values of settings stay.
+    saved = SavedValues(rows[SAVED_VALUES].value if SAVED_VALUES in rows else b"", "")
+    for name in changed:
+        saved.forget(name)
+    has_settings = bool(rows.keys() - changed.keys() - {SAVED_VALUES})
+    changed[SAVED_VALUES] = SharedSettings(b"", saved.dump()) if has_settings else None
+
+    store.save_settings(changed)
+    return users
+
+
+def _is_about_users(name: bytes) -> bool:
+    return name.startswith(USER) or name in (USERS_VERSION, SAVED_VALUES)
