@@ -330,22 +330,28 @@ def listening_addresses(settings: Settings, first_port: int) -> str:
 
 
 def warn_if_unprotected(server: Server, sockets: Sequence[socket]) -> None:
-    """Log a warning if remote clients could connect without authenticating."""
+    """Log a warning if other machines can connect, although there is no password."""
     settings = server.settings
-    if settings.protected_mode == "no" and server.users.default.open:
-        for sock in sockets:
-            name = sock.getsockname()
-            certified = settings.tls_auth_clients == "yes"
-            if is_local(address_of(name)) or (
-                certified and speaks_tls(settings, port_in(name))
-            ):
-                continue
+    if not server.users.default.open:
+        return
 
-            log_line(
-                f"{address_of(name).decode()} accepts all commands without a password:"
-                f" pass --requirepass, or --protected-mode yes"
-            )
-            return
+    needs_certificate = settings.tls_auth_clients == "yes"
+    for sock in sockets:
+        name = sock.getsockname()
+        address = address_of(name)
+        if is_local(address) or (
+            needs_certificate and speaks_tls(settings, port_in(name))
+        ):
+            continue
+
+        effect, other_mode = "accepts all commands", "yes"
+        if settings.protected_mode == "yes":
+            effect, other_mode = "refuses other machines", "no"
+        log_line(
+            f"{address.decode()} {effect} without a password: pass --requirepass, or"
+            f" --protected-mode {other_mode}"
+        )
+        return
 
 
 def _recovery(found: Recovered) -> str:

@@ -13,6 +13,10 @@ A standby that is about to stop names no client. It is greeted once it may close
 clients' connections; see server/net/held_pops.py.
 
 A router names the client's ID and the slots that it expects; see router_link.py.
+
+If the client has a verified certificate, a standby appends CERTIFIED to the local
+address, and a router adds it as a further word. Those are the places that a server
+ignores if it does not know the mark.
 """
 
 from __future__ import annotations
@@ -22,6 +26,7 @@ from typing import Final
 ROUTER: Final = b"router"
 BUS: Final = b"bus"
 NO_CLIENT: Final = b"-"
+CERTIFIED: Final = b"+certified"
 GREETING: Final = b"+\r\n"
 PREAMBLE_BYTES_MAX: Final = 256
 _START: Final = b"\0felixresp "  # No request begins like this.

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from felixresp.clock import seconds
 from felixresp.commands.ports import PortKind
-from felixresp.protocol.preamble import GREETING, ROUTER, make_preamble
+from felixresp.protocol.preamble import CERTIFIED, GREETING, ROUTER, make_preamble
 from felixresp.protocol.router_link import VERSION, decode_report
 from felixresp.router.link import Link
 from felixresp.router.operation import HOLD_S
@@ -183,12 +183,15 @@ class Dialer:
         return None
 
     def _preamble(self, link: Link, shard: Shard) -> bytes:
-        client = link.client
-        kind, last = ROUTER, b"%d:%d-%d %d" % (client.id, *self._slots(link), VERSION)
+        client, secret = link.client, self._router.secret
+        address, here = client.address, client.local_address
+        mark = CERTIFIED if client.has_certificate else b""
+
+        # A server without --shards takes the router for a standby.
         if not shard.processes[0].supervised:
-            kind, last = _PLAIN, ROUTER
-        secret = self._router.secret
-        return make_preamble(secret, client.address, kind, client.local_address, last)
+            return make_preamble(secret, address, _PLAIN, here + mark, ROUTER)
+        last = b"%d:%d-%d %d %b" % (client.id, *self._slots(link), VERSION, mark)
+        return make_preamble(secret, address, ROUTER, here, last.rstrip())
 
     async def _connect(self, shard: Shard, opening: bytes) -> _Opened:
         """Connect to the shard's primary and send ``opening``.

@@ -114,6 +114,11 @@ class Peer:
         peers[self._fd] = self
         self._poller.epoll.register(self._fd, self._events)
 
+    @property
+    def has_certificate(self) -> bool:
+        """Whether the peer has shown a certificate, which TLS has verified."""
+        return self._tls is not None and self._tls.peer_certificate is not None
+
     def handle(self, event: int) -> None:
         if event & (_IN | _BROKEN):
             if not self.at_eof:

@@ -26,7 +26,7 @@ _CONNECTIONS_MAX: Final = 128
 _PING: Final = b"PING\r\n"
 # Replies that show that a server serves. A primary without its lease holds back even
 # these errors.
-_SERVED: Final = b"+PONG", b"$", b"-NOAUTH", b"-NOPERM"
+_SERVED: Final = b"+PONG", b"$", b"-NOAUTH", b"-NOPERM", b"-DENIED"
 ALONE: Final = "it is cut off from PostgreSQL and from all other servers"
 
 

@@ -558,6 +558,8 @@ class SocketTransport(Transport):
                     return self._socket.getpeername()
                 case "sockname":
                     return self._socket.getsockname()
+                case "peercert" if self._tls is not None:
+                    return self._tls.peer_certificate
                 case _:
                     pass
         except OSError:

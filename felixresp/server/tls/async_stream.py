@@ -91,4 +91,6 @@ class TLSStream:
             self.write(b"")
 
     def get_extra_info(self, name: str) -> Any:
+        if name == "peercert":
+            return self._tls.peer_certificate
         return self._writer.get_extra_info(name)

@@ -57,6 +57,11 @@ class TLSSession:
         return b"".join(parts)
 
     @property
+    def peer_certificate(self) -> bytes | None:
+        """The peer's certificate, which the handshake has verified."""
+        return self._tls.getpeercert(binary_form=True)
+
+    @property
     def must_send(self) -> bool:
         """Whether TLS has protocol messages of its own to send."""
         return self._outgoing.pending > 0
