@@ -22,7 +22,8 @@ def call_directly(function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
     if submitter is None or running_job.get(None) or current_step.get():
         return function(*args, **kwargs)
 
-    own = TaskContext(shutdown=submitter.shutdown, _steps=PoolSteps())
+    steps = PoolSteps(has_received_secret=submitter._steps.has_received_secret)
+    own = TaskContext(shutdown=submitter.shutdown, _steps=steps)
     with _entered(own):
         value = function(*args, **kwargs)
     return _await_in(own, value) if inspect.iscoroutine(value) else value

@@ -236,12 +236,6 @@ ARRIVE = [
     (OneOf, OneOf(phone="1")),
     (Annotated[Cat | Dog, Field(discriminator="kind")], Dog()),
     (Cat | Mail, Mail()),
-    (SecretStr, SecretStr(PASSWORD)),
-    (list[SecretBytes], [SecretBytes(RAW)]),
-    (Secret[date], Secret[date](DAY)),
-    (Login, Login(password=SecretStr(PASSWORD))),
-    (Login, Login(password=SecretStr(""), key=SecretBytes(RAW), born=Secret(DAY))),
-    (Parcel, Parcel(RAW, token=SecretStr(PASSWORD))),
     (Aliased, Aliased(Plain=1)),
     (Aliased, Aliased(Plain=1, written=3, b=4, list=[0, {"x": 5}], **{"in": 2})),
     (Camel, Camel(firstName="Ann")),
@@ -259,6 +253,14 @@ ARRIVE = [
     (Point, Point(1)),
     (Decimal, Decimal("1.500")),
     (list[int | float | bool], [1, 1.0, True, -0.0]),
+]
+SECRETS = [
+    (SecretStr, SecretStr(PASSWORD)),
+    (list[SecretBytes], [SecretBytes(RAW)]),
+    (Secret[date], Secret[date](DAY)),
+    (Login, Login(password=SecretStr(PASSWORD))),
+    (Login, Login(password=SecretStr(""), key=SecretBytes(RAW), born=Secret(DAY))),
+    (Parcel, Parcel(RAW, token=SecretStr(PASSWORD))),
 ]
 CONVERTED = [
     (float, 1, 1.0),
@@ -311,6 +313,18 @@ def test_a_value_arrives_in_the_same_state(app, worker, annotation, value):
     arrived = through_the_queue(app, worker, annotation, value)
 
     assert [state(one) for one in [*arrived, value]] == [before] * 4
+
+
+@pytest.mark.parametrize(("annotation", "value"), SECRETS)
+def test_a_secret_result_arrives_in_the_same_state(app, worker, annotation, value):
+    def fetch():
+        return value
+
+    fetch.__annotations__ = {"return": annotation}
+    job = app.task(fetch).enqueue()
+    worker.run_until_empty()
+
+    assert state(job.result(timeout=0)) == state(value)
 
 
 @pytest.mark.parametrize(("annotation", "value", "expected"), CONVERTED)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from functools import partial
 
 import pytest
+from pydantic import SecretStr
 
-from felixresp.tasks import StepError, current_job
+from felixresp.tasks import SerializationError, StepError, current_job
 
 from .django_project import add, tasks
 from .test_django import app  # noqa: F401
@@ -50,6 +51,13 @@ def test_the_id_and_the_job_are_stored(flow, worker):
 
     _, (result_id, job) = flow.results
     assert (job.id, job.result(0)) == (result_id, [1])
+
+
+@pytest.mark.parametrize("send", [add.enqueue, add.prepare])
+@pytest.mark.usefixtures("app")
+def test_a_secret_is_refused_with_advice(send):
+    with pytest.raises(SerializationError, match=r"pass an ID .* get_secret_value"):
+        send({"password": SecretStr("hunter2")})
 
 
 @pytest.fixture
