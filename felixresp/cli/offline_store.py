@@ -6,6 +6,7 @@ from argparse import ArgumentParser
 from collections.abc import Coroutine
 from pathlib import Path
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.failures import fail, warn
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
@@ -21,7 +22,9 @@ STORE_FORMS = "a data directory, or postgresql://USER@HOST/DATABASE"
 
 
 def add_target_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("target", help=f"the empty store to fill: {STORE_FORMS}")
+    parser.add_argument(
+        "target", type=non_blank, help=f"the empty store to fill: {STORE_FORMS}"
+    )
     add_store_allow(parser)
 
 

@@ -7,6 +7,7 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
 from pathlib import Path
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.admin.confirmation import add_yes
 from felixresp.cli.failures import Parser, fail, raise_on_signals
 from felixresp.cli.output.progress import Report
@@ -29,7 +30,9 @@ _ANSWER_MAX = 100
 
 def parser() -> ArgumentParser:
     result = Parser(prog="felixresp repair", description=_DESCRIPTION)
-    result.add_argument("directory", metavar="DIR", help="the server's --dir")
+    result.add_argument(
+        "directory", type=non_blank, metavar="DIR", help="the server's --dir"
+    )
     result.add_argument(
         "--dry-run", action="store_true", help="only list what a repair would do"
     )

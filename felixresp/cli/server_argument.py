@@ -4,10 +4,13 @@ FELIXRESP_URL, else the local server."""
 from __future__ import annotations
 
 import re
+import sys
 from argparse import ArgumentParser, Namespace
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
+from felixresp.argument_types import non_blank
+from felixresp.cli.failures import warn
 from felixresp.client.url import FORMS, own_url
 
 URL_VARIABLE = "FELIXRESP_URL"
@@ -18,9 +21,14 @@ _SERVER_URL = re.compile(r"\s*(rediss?|unix)://", re.IGNORECASE)
 def add_server_argument(parser: ArgumentParser, description: str) -> None:
     """Add both forms; read the value with server_url()."""
     either = parser.add_mutually_exclusive_group()
-    either.add_argument("--url", help=f"{description} ({DEFAULT}). URL is {FORMS}")
     either.add_argument(
-        "server", nargs="?", help="the server's URL, as an alternative to --url"
+        "--url", type=non_blank, help=f"{description} ({DEFAULT}). URL is {FORMS}"
+    )
+    either.add_argument(
+        "server",
+        nargs="?",
+        type=non_blank,
+        help="the server's URL, as an alternative to --url",
     )
 
 
@@ -30,7 +38,17 @@ def is_server_url(text: str) -> bool:
 
 def server_url(args: Namespace, environment: Mapping[str, str]) -> str:
     given: str | None = args.url or getattr(args, "server", None)
-    return given or environment.get(URL_VARIABLE) or own_url(environment)
+    return given or url_in_environment(environment) or own_url(environment)
+
+
+def url_in_environment(environment: Mapping[str, str]) -> str | None:
+    """Return FELIXRESP_URL if it is set. Exit if it is empty, since it was then meant
+    to name another server than the local one."""
+    url = environment.get(URL_VARIABLE)
+    if url is not None and not url.strip():
+        warn(f"{URL_VARIABLE} is empty: set it, or unset it to use the local server")
+        sys.exit(2)
+    return url
 
 
 def parse_with_server(parser: ArgumentParser, argv: Sequence[str]) -> Namespace:

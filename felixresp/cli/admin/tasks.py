@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from felixresp.argument_types import non_empty_bytes
 from felixresp.cli.admin import invocation
 from felixresp.cli.admin.missing_queue import elsewhere
 from felixresp.cli.failures import Parser
@@ -58,10 +58,13 @@ def parser() -> ArgumentParser:
     command = Parser(prog="felixresp tasks")
     invocation.describe(command, _DESCRIPTION, _EPILOG)
     command.add_argument(
-        "queue", nargs="?", type=os.fsencode, help="only the tasks of this queue"
+        "queue", nargs="?", type=non_empty_bytes, help="only the tasks of this queue"
     )
     command.add_argument(
-        "--task", type=os.fsencode, metavar="NAME", help="only the task of this name"
+        "--task",
+        type=non_empty_bytes,
+        metavar="NAME",
+        help="only the task of this name",
     )
     command.add_argument(
         "--sort",

@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.copy.collection_copy import CollectionCopy
 from felixresp.cli.copy.collection_pages import (
     COLLECTIONS,
@@ -73,11 +74,12 @@ def run(argv: Sequence[str]) -> int:
 
 def parser() -> argparse.ArgumentParser:
     result = Parser(prog="felixresp copy", description=_DESCRIPTION, epilog=_EPILOG)
-    result.add_argument("source", help="URL of the server to copy from")
-    result.add_argument("target", help="URL of the server to copy to")
+    result.add_argument("source", type=non_blank, help="URL of the server to copy from")
+    result.add_argument("target", type=non_blank, help="URL of the server to copy to")
     result.add_argument(
         "--match",
         action="append",
+        type=non_blank,
         metavar="PATTERN",
         help="copy only keys that match this glob pattern, e.g. 'jobs*' (default: all"
         " keys, and also functions and scripts)",

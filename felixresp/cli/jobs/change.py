@@ -12,7 +12,6 @@ from felixresp.cli.jobs.change_many import add_selection, change_matching
 from felixresp.cli.jobs.change_one import change_one
 from felixresp.cli.jobs.filters import (
     read_filter,
-    refuse_empty_filters,
     refuse_empty_ids,
 )
 from felixresp.cli.jobs.lookup import named_job
@@ -75,7 +74,6 @@ def add_parsers(commands: Subparsers) -> None:
 
 
 def _run(server: Client, args: Namespace) -> int:
-    refuse_empty_filters(args)
     refuse_empty_ids(args.group if args.id is None else args.id)
 
     is_many = bool(args.all or read_filter(args))

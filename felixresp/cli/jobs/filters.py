@@ -5,27 +5,26 @@ from __future__ import annotations
 import os
 from argparse import Namespace, _ActionsContainer
 
+from felixresp.argument_types import non_blank, non_empty_bytes
 from felixresp.client.errors import FatalError
 from felixresp.tools.display.matches import HOW_STORED
 from felixresp.tools.queries.bulk.filter import Filter
-
-_INSTEAD = {
-    "task": "use --no-task for the jobs that have none",
-    "pattern": "use --no-reason for the jobs that have none",
-}
 
 
 def add_filters(
     parser: _ActionsContainer, text_in: str = "a field or in their reason"
 ) -> None:
     task = parser.add_mutually_exclusive_group()
-    task.add_argument("--task", metavar="NAME", help="only jobs of this task")
+    task.add_argument(
+        "--task", type=non_blank, metavar="NAME", help="only jobs of this task"
+    )
     task.add_argument("--no-task", action="store_true", help="only jobs without a task")
     add_key(parser, "only jobs with exactly this key")
 
     reason = parser.add_mutually_exclusive_group()
     reason.add_argument(
         "--pattern",
+        type=non_blank,
         metavar="ID",
         help="only jobs whose reason has this pattern: its ID or its text, as"
         " 'jobs summary' and 'dead list' show them",
@@ -35,44 +34,28 @@ def add_filters(
     )
 
     parser.add_argument(
-        "--text", help=f"only jobs with this text in {text_in}; case matters"
+        "--text",
+        type=non_blank,
+        help=f"only jobs with this text in {text_in}; case matters",
     )
 
 
 def add_key(parser: _ActionsContainer, help_: str) -> None:
     """Add ``--key`` as ``args.job_key``, because ``args.key`` is the queue."""
     parser.add_argument(
-        "--key", dest="job_key", type=os.fsencode, metavar="KEY", help=help_
+        "--key", dest="job_key", type=non_empty_bytes, metavar="KEY", help=help_
     )
 
 
 def read_filter(args: Namespace) -> Filter:
     task = "" if args.no_task else args.task
     pattern = "" if args.no_reason else args.pattern
-    text = encoded(args.text or None)
+    text = encoded(args.text)
     return Filter(text, encoded(task), encoded(pattern), key=args.job_key)
 
 
 def encoded(value: str | None) -> bytes | None:
     return None if value is None else os.fsencode(value)
-
-
-def refuse_empty_filters(args: Namespace, *others: str) -> None:
-    """Raise FatalError for an empty filter, which an unset shell variable gives.
-    ``others`` are the names in ``args`` of the command's further filters."""
-    refuse_empty_key(args)
-    for name in ("task", "pattern", "text", *others):
-        value = getattr(args, name)
-        if value is not None and not value.strip():
-            flag, instead = name.replace("_", "-"), _INSTEAD.get(name, "leave it out")
-            msg = f"nothing was changed: --{flag} is empty; give a value, or {instead}"
-            raise FatalError(msg)
-
-
-def refuse_empty_key(args: Namespace) -> None:
-    if args.job_key == b"":
-        msg = "nothing was changed: --key is empty; is a variable not set?"
-        raise FatalError(msg)
 
 
 def refuse_empty_ids(*ids: str | None) -> None:

@@ -9,7 +9,6 @@ from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.admin.dead.filters import duration_ms, server_time
 from felixresp.cli.admin.queue_argument import named_queue, queue_name, require_group
 from felixresp.cli.failures import note
-from felixresp.cli.jobs.filters import refuse_empty_key
 from felixresp.cli.output.json_text import json_line
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.text.escaping import printable
@@ -32,7 +31,6 @@ def parse_duration(text: str) -> int:
 
 
 def set_key_paused(server: Client, args: Namespace) -> int:
-    refuse_empty_key(args)
     queue = named_queue(server, args)
     require_group(queue, f"to {args.verb}")
     streams, key = queue.group_keys, args.job_key

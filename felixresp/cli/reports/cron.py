@@ -7,6 +7,7 @@ import sys
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Mapping, Sequence
 
+from felixresp.argument_types import non_blank, non_empty_bytes
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import describe, run_nested
 from felixresp.cli.admin.missing_queue import (
@@ -69,16 +70,21 @@ def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
     command = commands.add_parser("list", help="list all schedules (the default)")
     describe(command, _LIST, _LIST_EPILOG)
     command.add_argument(
-        "queue", nargs="?", type=os.fsencode, help="only the schedules of this queue"
+        "queue",
+        nargs="?",
+        type=non_empty_bytes,
+        help="only the schedules of this queue",
     )
     text = "only schedules with this in their queue, name or fields"
-    command.add_argument("--text", default="", help=text)
+    command.add_argument("--text", type=non_empty_bytes, help=text)
     command.set_defaults(act=_list)
 
     command = commands.add_parser("run", help="enqueue a schedule's job now")
     describe(command, _RUN, _RUN_EPILOG)
     command.add_argument("key", metavar="queue", help="name of the queue")
-    command.add_argument("name", help="name of the schedule, or of its task")
+    command.add_argument(
+        "name", type=non_blank, help="name of the schedule, or of its task"
+    )
     add_yes(command)
     command.set_defaults(act=_run)
 
@@ -112,7 +118,7 @@ def _of_queue(rows: Sequence[CronRow], queue: bytes) -> list[CronRow]:
 
 
 def _list(server: Client, args: Namespace) -> int:
-    rows, now = _schedules(server, os.fsencode(args.text))
+    rows, now = _schedules(server, args.text or b"")
     if args.queue is not None:
         rows = _of_queue(rows, args.queue)
         if not rows:

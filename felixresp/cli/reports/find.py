@@ -7,6 +7,7 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.admin.invocation import describe, perform
 from felixresp.cli.failures import Parser, note
 from felixresp.cli.output.json_text import json_line
@@ -68,7 +69,9 @@ _HINTS_MAX = 10
 
 def parser() -> ArgumentParser:
     command = describe(Parser(prog="felixresp find"), _DESCRIPTION, _EPILOG)
-    command.add_argument("id", help="job ID, entry ID, ticket or once= name")
+    command.add_argument(
+        "id", type=non_blank, help="job ID, entry ID, ticket or once= name"
+    )
     command.add_argument(
         "--text",
         action="store_true",

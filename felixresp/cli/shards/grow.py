@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.offline_store import STORE_FORMS, add_store_allow
 from felixresp.config import SHARDS_MAX, Settings
 from felixresp.shards.grow import directory
@@ -26,13 +27,13 @@ def add_parser(commands: Any) -> None:
     parser = commands.add_parser(
         "grow", help="split the shards into more", description=_DESCRIPTION
     )
-    parser.add_argument("store", help=STORE_FORMS)
+    parser.add_argument("store", type=non_blank, help=STORE_FORMS)
     parser.add_argument(
         "count", type=_count, help=f"the new number: a power of two up to {SHARDS_MAX}"
     )
     parser.add_argument(
         "--to",
-        default="",
+        type=non_blank,
         metavar="URL",
         help="put half of the shards into this other PostgreSQL",
     )

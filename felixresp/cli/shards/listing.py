@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.offline_store import STORE_FORMS
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
@@ -53,7 +54,7 @@ class Listed:
 def add_parser(commands: Any) -> None:
     text = "show the slots, primary, standby, keys and rate of each shard"
     parser = commands.add_parser("list", help=text, description=f"S{text[1:]}.")
-    parser.add_argument("store", help=STORE_FORMS)
+    parser.add_argument("store", type=non_blank, help=STORE_FORMS)
     parser.add_argument("--json", action="store_true", help="print one line of JSON")
     parser.set_defaults(act=_list)
 

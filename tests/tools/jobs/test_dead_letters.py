@@ -52,8 +52,7 @@ def test_every_command_takes_every_id_without_a_group(call, reader, dead, id_, e
 
 @pytest.mark.slow
 def test_a_slip_on_the_command_line_changes_nothing(call, dead):
-    flags = "task", "pattern", "text", "reason", "reason-contains"
-    slips = {f"--{flag} '' --since 1h": f"--{flag} is empty" for flag in flags} | {
+    slips = {
         "wrokers --all": "no group wrokers; it has workers",
         "wrokers --task send": "no group wrokers",
         "wrokers 1-0": "no dead letter wrokers",

@@ -98,9 +98,9 @@ def test_a_match_is_shown_in_its_place(fields, shown):
 
 
 @pytest.mark.parametrize("change", ["run", "retry", "cancel", "dead-letter"])
-def test_an_empty_filter_changes_nothing(redis, call, change):
+def test_an_empty_id_changes_nothing(redis, call, change):
     fail(redis, "shop", "", 2, "")
-    for empty in ("--text ''", "--task ''", "--pattern ' '", "''", "workers ''"):
+    for empty in ("''", "workers ''"):
         for other in ("", "--all"):
             words = shlex.split(f"{empty} {other} --yes")
             assert "is empty" in call(f"jobs {change} shop", *words, status=1)

@@ -128,9 +128,8 @@ def test_mistakes_pause_nothing(hooks, call):
     ):
         with pytest.raises(SystemExit, match="2"):
             call(f"pause hooks --yes {flags}")
-    assert "--key is empty" in call("pause hooks --yes --key=", status=1)
     assert "for 10 min?" in call("pause hooks --key c7 --for 10m", typed="n", status=1)
-    assert "1 to 1000 bytes" in call("keys hooks --key=", status=1)
+    assert "1 to 1000 bytes" in call(f"keys hooks --key={'k' * 1001}", status=1)
     assert "--count must be" in call("keys hooks --count 1001", status=1)
     assert hooks.ask("XPOLL", "w")[0][0] == id_
 

@@ -87,7 +87,6 @@ def test_a_change_leaves_other_keys_alone(parts, call, command, state):
     for part in parts:
         part.add(key, state)
 
-    assert "--key is empty" in call(f"{command} hooks --all --yes --key=", status=1)
     assert "Key           -c \\xff\n" in call(f"{command} hooks --dry-run", flag)
     assert json.loads(call(f"{command} hooks --yes --json", flag))["done"] == 2
     assert [part.scan(state) for part in parts] == others

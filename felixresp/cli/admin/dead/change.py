@@ -13,7 +13,6 @@ from felixresp.cli.admin.confirmation import add_yes
 from felixresp.cli.admin.dead.filters import (
     add_filters,
     read_filter,
-    refuse_empty_filters,
 )
 from felixresp.cli.admin.entry import in_several_partitions
 from felixresp.cli.admin.invocation import Subparsers, describe
@@ -128,7 +127,6 @@ def add_parsers(commands: Subparsers) -> None:
 
 
 def _run(server: Client, args: Namespace) -> int:
-    refuse_empty_filters(args)
     queue = _queue_and_ids(server, args)
     require_group(queue, "that could have dead letters")
     filter_ = read_filter(server, args)

@@ -7,6 +7,7 @@ from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from dataclasses import replace
 from datetime import UTC, datetime
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.jobs import filters as job_filters
 from felixresp.cli.jobs.filters import encoded
 from felixresp.client.errors import ReplyError
@@ -24,7 +25,10 @@ def add_filters(parser: ArgumentParser) -> None:
     group = parser.add_argument_group("filters")
     job_filters.add_filters(group, text_in="a field")
     group.add_argument(
-        "--reason", metavar="TEXT", help="the failure reason starts with TEXT"
+        "--reason",
+        type=non_blank,
+        metavar="TEXT",
+        help="the failure reason starts with TEXT",
     )
     group.add_argument(
         "--reason-is",
@@ -33,6 +37,7 @@ def add_filters(parser: ArgumentParser) -> None:
     )
     group.add_argument(
         "--reason-contains",
+        type=non_blank,
         metavar="TEXT",
         help="the failure reason has TEXT anywhere, also in its traceback",
     )
@@ -78,17 +83,12 @@ def _parse_time(text: str) -> int:
     return int((then if then.tzinfo else then.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
-def refuse_empty_filters(args: Namespace) -> None:
-    job_filters.refuse_empty_filters(args, "reason", "reason_contains")
-
-
 def read_filter(server: Client, args: Namespace) -> Filter:
     def absolute(ms: int | None) -> int | None:
         return ms if ms is None or ms >= 0 else server_time(server) + ms
 
     return replace(
         job_filters.read_filter(args),
-        text=encoded(args.text),
         is_for_fields=True,
         reason_prefix=encoded(args.reason),
         reason_is=encoded(args.reason_is),

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.admin.dead.filters import add_filters, read_filter, server_time
 from felixresp.cli.admin.dead.tables import letter_lines, reason_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
@@ -54,6 +55,7 @@ def add_parser(commands: Subparsers) -> None:
         "key",
         metavar="queue",
         nargs="?",
+        type=non_blank,
         help="name of the queue; without it, list the groups that have dead letters",
     )
     command.add_argument(
