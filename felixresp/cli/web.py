@@ -95,6 +95,15 @@ def _default_server() -> str:
     return re.sub(r"(?<=[?&])password=[^&]*&?", "", url)
 
 
+def _not_empty(value: str) -> str:
+    """Refuse the value of an unset shell variable, which would choose another server
+    or all addresses."""
+    if not value:
+        msg = "must not be empty"
+        raise argparse.ArgumentTypeError(msg)
+    return value
+
+
 def parser() -> argparse.ArgumentParser:
     command = Parser(
         prog="felixresp web",
@@ -105,12 +114,14 @@ def parser() -> argparse.ArgumentParser:
     command.add_argument(
         "server",
         nargs="?",
+        type=_not_empty,
         help="server URL: redis://HOST:PORT/DATABASE, rediss://... or unix://PATH"
         f" ({DEFAULT})",
     )
     command.add_argument(
         "--url",
         action="append",
+        type=_not_empty,
         default=[],
         help="the server's URL; one that begins with http is the same as --public-url",
     )
@@ -121,6 +132,7 @@ def parser() -> argparse.ArgumentParser:
     )
     command.add_argument(
         "--listen",
+        type=_not_empty,
         default="127.0.0.1",
         metavar="ADDRESS",
         help="address to listen on; * is all IPv4 and IPv6 addresses"
@@ -142,8 +154,8 @@ def parser() -> argparse.ArgumentParser:
     )
     command.add_argument(
         "--public-url",
+        type=_not_empty,
         metavar="URL",
-        default="",
         help="the URL that browsers use for the dashboard; needed behind a reverse"
         " proxy or with a host name",
     )

@@ -20,7 +20,7 @@ _SHUTDOWN_S = 3
 def run(
     server: str,
     listen: tuple[str, int],
-    url: str,
+    url: str | None,
     metrics_match: str,
     *,
     requires_sign_in: bool,

@@ -79,6 +79,16 @@ def test_a_wrong_call_is_told(words: list[str], reason: str) -> None:
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.parametrize("flag", [None, "--url", "--listen", "--public-url"])
+def test_an_empty_value_is_an_error(server: ServerProcess, flag: str | None) -> None:
+    # The port is taken, so a dashboard that accepts the value ends too.
+    words = [flag, ""] if flag else [""]
+    done = fork_server.run("web", *words, "--port", str(server.port))
+
+    assert done.returncode == 2
+    assert f"{flag or 'server'}: must not be empty" in done.stderr
+
+
 def test_a_port_that_is_taken_is_told(server: ServerProcess) -> None:
     done = fork_server.run("web", "--port", str(server.port))
 
