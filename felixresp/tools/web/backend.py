@@ -52,6 +52,10 @@ class ShardUnreachable(Unreachable):
     """The server answers, but a shard that is needed is down. The message names it."""
 
 
+class Denied(Unreachable):
+    """The server's protected-mode refuses this machine. The message is the server's."""
+
+
 class SignedOut(Exception):
     """The server rejected the credentials, or requires some."""
 
@@ -64,7 +68,11 @@ class _TryAgain(ReplyError):
     """A shard has no owner, or the store is away."""
 
 
-class _FailsFast(AbstractConnection):
+class _DeniedError(RedisError):
+    """Not a ResponseError, which redis-py ignores while it sets a connection up."""
+
+
+class _BaseConnection(AbstractConnection):
     async def connect(self) -> None:
         """Connect if necessary, and ask to fail fast while a shard is down. The pool
         calls this before each request."""
@@ -72,16 +80,24 @@ class _FailsFast(AbstractConnection):
             await super().connect()  # type: ignore[no-untyped-call]
             await ask_to_fail_fast(self)
 
+    async def read_response(self, *args: Any, **options: Any) -> Any:
+        try:
+            return await super().read_response(*args, **options)
+        except ResponseError as error:
+            if str(error).startswith("DENIED "):
+                raise _DeniedError(str(error)) from None
+            raise
 
-class _TcpConnection(_FailsFast, Connection):
+
+class _TcpConnection(_BaseConnection, Connection):
     pass
 
 
-class _UnixConnection(_FailsFast, UnixDomainSocketConnection):
+class _UnixConnection(_BaseConnection, UnixDomainSocketConnection):
     pass
 
 
-class _TlsConnection(_FailsFast, SSLConnection):
+class _TlsConnection(_BaseConnection, SSLConnection):
     """Uses our SSL context: older redis-py releases lack some ``ssl_*`` options."""
 
     def __init__(self, *, context: SSLContext, **options: Any) -> None:
@@ -218,6 +234,8 @@ class Backend:
                 return await self._execute(request)
         except AuthenticationError as error:
             raise SignedOut(str(error)) from None
+        except _DeniedError as error:
+            raise Denied(str(error)) from None
         except NoPermissionError as error:
             raise NotAllowed(str(error)) from None
         except TryAgainError as error:  # A shard has no owner, or the store is away.

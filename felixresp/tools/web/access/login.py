@@ -15,11 +15,12 @@ from felixresp.text.formatting import age
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.rate_limit import LoginRateLimiter
 from felixresp.tools.web.access.sessions import AGE_S, NoPassword, Session, Sessions
-from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
+from felixresp.tools.web.backend import Backend, Denied, SignedOut, Unreachable
 from felixresp.tools.web.responses import Responses
 from felixresp.tools.web.visit import Message, Page, read_values
 
 _WRONG_PASSWORD = "Wrong user name or password."
+_UNREACHABLE = "The server is unreachable."
 _NO_PASSWORD = "This user cannot sign in until the server has a password."
 
 
@@ -77,11 +78,10 @@ class Login:
             return self._form(request, next_url, user, _NO_PASSWORD, 403)
         except SignedOut:
             return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
-        except Unreachable:
+        except Unreachable as failure:
             refund()
-            return self._form(
-                request, next_url, user, "The server is unreachable.", 503
-            )
+            error = str(failure) if isinstance(failure, Denied) else _UNREACHABLE
+            return self._form(request, next_url, user, error, 503)
         refund()
 
         await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
