@@ -22,7 +22,7 @@ services:
   dashboard:
     build: .
     restart: unless-stopped
-    command: [web, "redis://felixresp:6379", "--listen=*", --require-sign-in]
+    command: [web, "redis://felixresp:6379", "--listen=*"]
     ports:
       - 127.0.0.1:8379:8379
     # The image's check is for a server.

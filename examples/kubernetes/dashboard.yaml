@@ -33,7 +33,7 @@ spec:
         - name: dashboard
           image: registry.example/felixresp:0.11.0
           # It has no password of its own. Behind an Ingress, add --public-url.
-          args: [web, "redis://felixresp:6379", "--listen=*", --require-sign-in]
+          args: [web, "redis://felixresp:6379", "--listen=*"]
           ports:
             - {name: http, containerPort: 8379}
           resources:

@@ -7,6 +7,7 @@ import os
 import re
 from collections.abc import Sequence
 from importlib.util import find_spec
+from ipaddress import ip_address
 
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.server_argument import DEFAULT, URL_VARIABLE, is_server_url
@@ -69,7 +70,7 @@ def _serve(server: str, args: argparse.Namespace) -> int:
             (args.listen, args.port),
             args.public_url,
             args.metrics_match,
-            requires_sign_in=args.require_sign_in,
+            requires_sign_in=requires_sign_in(args),
             hides_arguments=args.hide_arguments,
         )
     except ValueError as error:
@@ -82,6 +83,19 @@ def _serve(server: str, args: argparse.Namespace) -> int:
         reason = re.sub(r"^.*: (\[errno \d+\] )?", "", str(error.strerror))
         return fail(f"cannot listen on {address}: {reason}")
     return 0
+
+
+def requires_sign_in(args: argparse.Namespace) -> bool:
+    """Whether visitors must sign in even if the server has no password."""
+    is_exposed = bool(args.public_url) or not _is_loopback(args.listen)
+    return args.require_sign_in or (is_exposed and not args.allow_anonymous)
+
+
+def _is_loopback(listen: str) -> bool:
+    try:
+        return ip_address(listen).is_loopback
+    except ValueError:
+        return listen == "localhost"  # Any other name may resolve to any address.
 
 
 def _default_server() -> str:
@@ -138,10 +152,18 @@ def parser() -> argparse.ArgumentParser:
         help="address to listen on; * is all IPv4 and IPv6 addresses"
         " (default: 127.0.0.1, local browsers only)",
     )
-    command.add_argument(
+    access = command.add_mutually_exclusive_group()
+    access.add_argument(
         "--require-sign-in",
         action="store_true",
-        help="show nothing without a sign-in, even if the server has no password",
+        help="show nothing without a sign-in, even if the server has no password"
+        " (the default with --public-url, or with --listen beyond loopback)",
+    )
+    access.add_argument(
+        "--allow-anonymous",
+        action="store_true",
+        help="while the server has no password, give every visitor full access, even"
+        " with --public-url or with --listen beyond loopback",
     )
     command.add_argument(
         "--hide-arguments",

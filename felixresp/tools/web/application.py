@@ -12,6 +12,7 @@ from aiohttp import web
 from felixresp.client.errors import ReplyError
 from felixresp.client.shards import down_text
 from felixresp.client.url import ServerUrl
+from felixresp.log import log_line
 from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.queues.lookup import check_shards
 from felixresp.tools.web.access.hiding import Hidden
@@ -161,6 +162,10 @@ class Application:
         app.on_cleanup.append(self._close)
         return app
 
+    async def warn_if_password_is_missing(self) -> None:
+        if advice := await self._sessions.missing_password_advice():
+            log_line(advice)
+
     @web.middleware
     async def _guard(
         self, request: web.Request, handler: _Handler
@@ -194,7 +199,7 @@ class Application:
             session = self._login.session(request)
             session.server.expire_connections()
             try:
-                self._sessions.admit(session)
+                await self._sessions.admit(session)
                 query = read_values(request.raw_path.partition("?")[2])
                 result = await _naming_down_shards(build_page, Visit(session, query))
             except SignedOut:
@@ -212,7 +217,7 @@ class Application:
         session.server.expire_connections()
 
         try:
-            self._sessions.admit(session)
+            await self._sessions.admit(session)
             visit = Visit(session, await read_form(request))
             if not compare_digest(visit.text("token").encode(), session.token.encode()):
                 text = "Your session has changed. Go back and reload the page."

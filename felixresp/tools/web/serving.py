@@ -59,6 +59,8 @@ async def _serve(application: Application, listen: str, port: int, root: str) ->
             # On Windows, asyncio has no signal handlers: a signal ends the process.
             with suppress(NotImplementedError):
                 asyncio.get_running_loop().add_signal_handler(number, stopped.set)
+
+        await application.warn_if_password_is_missing()
         await stopped.wait()
     finally:
         await runner.cleanup()

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 import pytest
 from redis import Redis
 
+from felixresp.cli.web import requires_sign_in
 from felixresp.tools.web.access.public_url import PublicURL
 from tests.docs.operate.shop import HOUR_MS, Shop
 from tests.docs.support.commands import lines, parse
@@ -397,7 +398,7 @@ def dashboard(server, heading):
     return Reader(
         server.url,
         address,
-        requires_sign_in=args.require_sign_in,
+        requires_sign_in=requires_sign_in(args),
         hides_arguments=args.hide_arguments,
     )
 
@@ -417,4 +418,11 @@ def test_the_dashboard_answers_at_its_public_url(server):
     with dashboard(server, "Open the dashboard to your team") as reader:
         assert reader.get("/queues/", Host="ops.example").status == 200
         assert reader.get("/queues/", Host="other.example").status >= 400
+        assert "sign-in" in reader.get("/queues/").forms
+        assert reader.get("/queues/metrics").status == 401
+
+
+def test_the_flag_lets_anonymous_visitors_in(server):
+    with dashboard(server, "Allow anonymous visitors") as reader:
+        assert reader.get("/queues/", Host="ops.example").path == "/queues/"
         assert reader.get("/queues/metrics").status == 200

@@ -10,12 +10,14 @@ from contextlib import ExitStack
 from urllib.request import urlopen
 
 import pytest
+from redis import Redis
 
 from tests.support import fork_server
 from tests.support.extras import advice_for
 from tests.support.needs import needs
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import WAIT_S, until
+from tests.tools.web.access.test_required_sign_in import names_both_ways_out
 from tests.tools.web.process import dashboard, pages
 
 pytestmark = pytest.mark.slow(everywhere=True)
@@ -26,6 +28,32 @@ def test_it_serves_the_pages_until_it_is_told_to_end(server: ServerProcess) -> N
     with pages(server.url) as address, urlopen(f"{address}/") as answer:
         assert answer.status == 200
         assert answer.headers["Content-Type"] == "text/html; charset=utf-8"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flag", ["--public-url", "--url"])
+def test_with_a_public_url_and_no_password_it_is_closed_and_says_so(
+    server: ServerProcess, flag: str
+) -> None:
+    with dashboard(server.url, flag, "https://ops.example") as web:
+        with urlopen(f"http://{HOST}:{web.port}/") as answer:
+            assert "/sign-in" in answer.url
+        until(lambda: any(map(names_both_ways_out, web.lines)))
+
+
+@pytest.mark.slow
+def test_anonymous_visitors_are_allowed_until_there_is_a_password(
+    server: ServerProcess, redis: Redis
+) -> None:
+    flags = "--public-url=https://ops.example", "--allow-anonymous"
+    with pages(server.url, *flags) as address:
+        with urlopen(f"{address}/") as answer:
+            assert "/sign-in" not in answer.url
+
+        redis.execute_command("ACL", "SETUSER", "default", ">secret")
+
+        with urlopen(f"{address}/") as answer:
+            assert "/sign-in" in answer.url
 
 
 @pytest.mark.slow

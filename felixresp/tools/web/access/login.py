@@ -21,7 +21,6 @@ from felixresp.tools.web.visit import Message, Page, read_values
 
 _WRONG_PASSWORD = "Wrong user name or password."
 _UNREACHABLE = "The server is unreachable."
-_NO_PASSWORD = "This user cannot sign in until the server has a password."
 
 
 class Login:
@@ -55,7 +54,8 @@ class Login:
         return web.Response(status=303, headers={"Location": location})
 
     async def show_form(self, request: web.Request) -> web.Response:
-        return self._form(request, request.query.get("next", ""))
+        advice = await self._sessions.missing_password_advice()
+        return self._form(request, request.query.get("next", ""), error=advice)
 
     async def sign_in(self, request: web.Request) -> web.Response:
         form = await read_form(request)
@@ -73,9 +73,9 @@ class Login:
         refund = self._rate_limiter.begin(source)
         try:
             secret = await self._sessions.start(user, password)
-        except NoPassword:
+        except NoPassword as failure:
             refund()
-            return self._form(request, next_url, user, _NO_PASSWORD, 403)
+            return self._form(request, next_url, user, str(failure), 403)
         except SignedOut:
             return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
         except Unreachable as failure:
@@ -98,7 +98,7 @@ class Login:
         source = self._client_address(request)
 
         if header is None:
-            self._sessions.admit(self._sessions.visitor)
+            await self._sessions.admit(self._sessions.visitor)
             self._sessions.visitor.server.expire_connections()
             yield self._sessions.visitor.server
             return
@@ -117,6 +117,14 @@ class Login:
             yield server
         finally:
             await server.close()
+
+    async def require_basic_auth(self) -> web.Response:
+        advice = await self._sessions.missing_password_advice()
+        return web.Response(
+            status=401,
+            text=f"Authentication required. {advice}".strip(),
+            headers={"WWW-Authenticate": 'Basic realm="felixresp"'},
+        )
 
     def _client_address(self, request: web.Request) -> str:
         """Return the client's address; behind a proxy, the last in X-Forwarded-For."""

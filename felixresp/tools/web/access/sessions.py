@@ -13,12 +13,18 @@ from collections.abc import Callable
 from typing import Protocol
 
 from felixresp.tools.web.access.lru import LRUCache
-from felixresp.tools.web.backend import Backend, SignedOut
+from felixresp.tools.web.backend import Backend, Denied, SignedOut, Unreachable
 
 AGE_S = 12 * 3600
 SESSIONS_MAX = 100
 ACTIONS_MAX = 4
 _CACHE_SIZE = 50
+_PROBE_S = 2
+_NO_PASSWORD = (
+    "The user default cannot sign in until the server has a password. Set one with"
+    " --requirepass, or start felixresp web with --allow-anonymous, which gives every"
+    " visitor full access to the jobs."
+)
 
 
 class NoPassword(SignedOut):
@@ -65,23 +71,28 @@ class Sessions:
         """Return the secret's session, or the one that anonymous visitors share."""
         return self._signed_in.use(secret) or self.visitor
 
-    def admit(self, session: Session) -> None:
-        """Raises SignedOut for a visitor who must sign in first."""
+    async def admit(self, session: Session) -> None:
+        """Raises SignedOut for a visitor who must sign in first, or Unreachable."""
         if self.requires_sign_in and session is self.visitor:
             raise SignedOut
+        await self._require_password(session.user)
 
     async def authenticate(self, server: Backend) -> None:
         """Check a user's password. Raises SignedOut or Unreachable."""
         await server.authenticate()
-        if self.requires_sign_in and server.url.user == "default":
-            # If the server also accepts the visitor, who sends no password, then the
-            # default user has none, and the check above has proved nothing.
-            self.visitor.server.expire_connections()
-            try:
-                await self.visitor.server.authenticate()
-            except SignedOut:
-                return
-            raise NoPassword
+        await self._require_password(server.url.user)
+
+    async def missing_password_advice(self) -> str:
+        """Return what to do if the server's lack of a password keeps people out, or
+        else an empty string."""
+        try:
+            async with asyncio.timeout(_PROBE_S):
+                await self._require_password("default")
+        except (NoPassword, Denied) as error:
+            return str(error)
+        except (Unreachable, TimeoutError):
+            pass
+        return ""
 
     async def start(self, user: str, password: str) -> str:
         """Sign in and return the session's secret. Raises SignedOut or Unreachable."""
@@ -107,6 +118,20 @@ class Sessions:
         await self.visitor.close()
         for secret in list(self._signed_in):
             await self.end(secret)
+
+    async def _require_password(self, user: str) -> None:
+        """Raises NoPassword if this user's sign-in proves nothing, or Unreachable."""
+        if not self.requires_sign_in or user != "default":
+            return
+
+        # If the server accepts the visitor, who sends no password, then the default
+        # user has none, and the server accepts any password for that user.
+        self.visitor.server.expire_connections()
+        try:
+            await self.visitor.server.authenticate()
+        except SignedOut:
+            return
+        raise NoPassword(_NO_PASSWORD)
 
     def _end_later(self, secret: str) -> None:
         task = asyncio.ensure_future(self.end(secret))

@@ -47,6 +47,11 @@ def test_a_page_quotes_the_server(refusing: str) -> None:
     assert ADVICE in found.text
 
 
+def test_the_sign_in_form_quotes_the_server(refusing: str) -> None:
+    with Reader(refusing, requires_sign_in=True) as reader:
+        assert ADVICE in reader.get("/").text
+
+
 @pytest.mark.parametrize("user", ["default", "ops"])
 def test_a_refusal_is_no_sign_in(refusing: str, user: str) -> None:
     with Reader(refusing, requires_sign_in=True) as reader:
