@@ -6,6 +6,7 @@ from argparse import ArgumentParser
 from collections.abc import Collection, Sequence
 from contextlib import closing
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.failures import Parser
 from felixresp.cli.offline_store import (
     STORE_FORMS,
@@ -31,7 +32,9 @@ _DESCRIPTION = (
 
 def parser() -> ArgumentParser:
     result = Parser(prog="felixresp move", description=_DESCRIPTION)
-    result.add_argument("source", help=f"the stopped server's store: {STORE_FORMS}")
+    result.add_argument(
+        "source", type=non_blank, help=f"the stopped server's store: {STORE_FORMS}"
+    )
     add_target_arguments(result)
     return result
 

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.failures import Parser
 from felixresp.cli.offline_store import (
     STORE_FORMS,
@@ -37,7 +38,9 @@ _DESCRIPTION = (
 
 def parser() -> ArgumentParser:
     result = Parser(prog="felixresp reset-users", description=_DESCRIPTION)
-    result.add_argument("store", help=f"the stopped server's store: {STORE_FORMS}")
+    result.add_argument(
+        "store", type=non_blank, help=f"the stopped server's store: {STORE_FORMS}"
+    )
     add_store_allow(result)
     return result
 

@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from importlib.util import find_spec
 from ipaddress import ip_address
 
+from felixresp.argument_types import non_blank
 from felixresp.cli.failures import Parser, fail
-from felixresp.cli.server_argument import DEFAULT, URL_VARIABLE, is_server_url
+from felixresp.cli.server_argument import DEFAULT, is_server_url, url_in_environment
 from felixresp.cli.temporary_server import DidNotStart
 from felixresp.cli.web_demo.running import running_shop
 from felixresp.client.url import own_url
@@ -104,18 +105,9 @@ def _default_server() -> str:
     FELIXRESP_URL may hold a password for the other tools, but the dashboard's users
     sign in themselves.
     """
-    url = os.environ.get(URL_VARIABLE) or own_url(os.environ)
+    url = url_in_environment(os.environ) or own_url(os.environ)
     url = re.sub(r"(?<=://)([^:/@]*):[^/?#]*@", r"\1@", url, count=1)
     return re.sub(r"(?<=[?&])password=[^&]*&?", "", url)
-
-
-def _not_empty(value: str) -> str:
-    """Refuse the value of an unset shell variable, which would choose another server
-    or all addresses."""
-    if not value:
-        msg = "must not be empty"
-        raise argparse.ArgumentTypeError(msg)
-    return value
 
 
 def parser() -> argparse.ArgumentParser:
@@ -128,14 +120,14 @@ def parser() -> argparse.ArgumentParser:
     command.add_argument(
         "server",
         nargs="?",
-        type=_not_empty,
+        type=non_blank,
         help="server URL: redis://HOST:PORT/DATABASE, rediss://... or unix://PATH"
         f" ({DEFAULT})",
     )
     command.add_argument(
         "--url",
         action="append",
-        type=_not_empty,
+        type=non_blank,
         default=[],
         help="the server's URL; one that begins with http is the same as --public-url",
     )
@@ -146,12 +138,40 @@ def parser() -> argparse.ArgumentParser:
     )
     command.add_argument(
         "--listen",
-        type=_not_empty,
+        type=non_blank,
         default="127.0.0.1",
         metavar="ADDRESS",
         help="address to listen on; * is all IPv4 and IPv6 addresses"
         " (default: 127.0.0.1, local browsers only)",
     )
+    _add_sign_in_flags(command)
+    command.add_argument(
+        "--hide-arguments",
+        action="store_true",
+        help="show and search no arguments, results or other contents of jobs; errors"
+        " are still shown",
+    )
+    command.add_argument(
+        "--port", type=int, default=8379, help="port to listen on (default: 8379)"
+    )
+    command.add_argument(
+        "--public-url",
+        type=non_blank,
+        metavar="URL",
+        help="the URL that browsers use for the dashboard; needed behind a reverse"
+        " proxy or with a host name",
+    )
+    command.add_argument(
+        "--metrics-match",
+        default="",
+        metavar="PATTERN",
+        help="always export per-queue metrics for the queues that match this glob,"
+        " such as 'mail*'",
+    )
+    return command
+
+
+def _add_sign_in_flags(command: argparse.ArgumentParser) -> None:
     access = command.add_mutually_exclusive_group()
     access.add_argument(
         "--require-sign-in",
@@ -165,27 +185,3 @@ def parser() -> argparse.ArgumentParser:
         help="while the server has no password, give every visitor full access, even"
         " with --public-url or with --listen beyond loopback",
     )
-    command.add_argument(
-        "--hide-arguments",
-        action="store_true",
-        help="show and search no arguments, results or other contents of jobs; errors"
-        " are still shown",
-    )
-    command.add_argument(
-        "--port", type=int, default=8379, help="port to listen on (default: 8379)"
-    )
-    command.add_argument(
-        "--public-url",
-        type=_not_empty,
-        metavar="URL",
-        help="the URL that browsers use for the dashboard; needed behind a reverse"
-        " proxy or with a host name",
-    )
-    command.add_argument(
-        "--metrics-match",
-        default="",
-        metavar="PATTERN",
-        help="always export per-queue metrics for the queues that match this glob,"
-        " such as 'mail*'",
-    )
-    return command

@@ -146,22 +146,36 @@ def test_a_flag_or_a_variable_wins_over_the_default_user_of_the_settings_file(
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "told"),
+    ("text", "line", "environment"),
     [
-        (OPEN_DEFAULT + "requirepass new", "a", "clients need no password"),
-        (OPEN_DEFAULT, "--dir . --aclfile a --requirepass new", "need no password"),
-        ("user default on >old\nrequirepass new", "a", "requirepass has no effect:"),
-        ("requirepass old", "a --requirepass ''", "removes the password"),
+        (OPEN_DEFAULT + "requirepass secret", "a", {}),
+        (OPEN_DEFAULT, "--dir . --aclfile a --requirepass secret", {}),
+        ("requirepass secret", "a", {"FELIX_REQUIREPASS": ""}),
+        ("requirepass secret", "a --requirepass ''", {}),
+        ("", "--requirepass ''", {"FELIX_REQUIREPASS": "secret"}),
+        ("dir .\naclfile users.acl", "a", {"FELIX_ACLFILE": ""}),
     ],
 )
-def test_a_password_without_effect_is_warned_of(
-    capfd: pytest.CaptureFixture[str], text: str, line: str, told: str
+def test_a_configured_password_holds(
+    text: str, line: str, environment: dict[str, str]
 ) -> None:
     Path("a").write_text(text)
+    Path("users.acl").write_text("user default on >secret")
 
-    users_of(line)
+    users = users_of(line, **environment)
 
-    assert told in capfd.readouterr().err
+    assert not users.default.open
+    assert users.authenticate(b"default", b"secret")
+
+
+def test_a_password_without_effect_is_warned_of(
+    capfd: pytest.CaptureFixture[str],
+) -> None:
+    Path("a").write_text("user default on >old\nrequirepass new")
+
+    users_of("a")
+
+    assert "requirepass has no effect:" in capfd.readouterr().err
 
 
 def test_a_password_that_agrees_with_the_default_user_is_no_warning(

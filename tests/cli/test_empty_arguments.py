@@ -43,6 +43,8 @@ EMPTY = [
     "copy unix:///none unix:///none --match ''",
     "restore file ''",
     "move data ''",
+    "move '' data",
+    "reset-users ''",
     "repair ''",
     "shards list ''",
     "shards grow '' 2",

@@ -139,7 +139,7 @@ def test_protected_mode_goes_by_the_clients_address(monkeypatch):
 
     monkeypatch.setattr(dialer.Dialer, "_preamble", from_afar)
     with (
-        shard(0, 1, protected_mode="yes") as only,
+        shard(0, 1) as only,
         RunningRouter(map_of(only.port)) as router,
     ):
         client = router.connect()

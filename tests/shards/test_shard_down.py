@@ -70,6 +70,7 @@ OTHER_TOOLS = {
     *("copy", "web", "worker"),  # Below.
     *("ping", "backup"),  # They need all shards: test_health.py and test_backup.py.
     *("restore", "repair", "move", "shards list", "shards grow"),  # They open a store.
+    "reset-users",  # So does this one.
     *("completion", "help", "test"),
 }
 _GROUP = "key={q}&group=workers"

@@ -28,12 +28,17 @@ class Wire:
     """RESP2 replies as they come: bytes, int, list, None; errors are raised."""
 
     def __init__(
-        self, port: int, timeout_s: float = REPLY_TIMEOUT_S, password: str | None = None
+        self,
+        port: int,
+        timeout_s: float = REPLY_TIMEOUT_S,
+        password: str | None = None,
+        user: str | None = None,
     ) -> None:
         connection: Any = Connection  # redis-py has no types here
         self._connection = connection(
             host=HOST,
             port=port,
+            username=user,
             password=password,
             protocol=2,
             socket_timeout=timeout_s,

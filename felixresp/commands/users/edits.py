@@ -27,7 +27,7 @@ def after_edit(
     def source_of(part: Callable[[User], object]) -> User:
         return edited if part(edited) != part(before) else current
 
-    user = with_edited_passwords(before, edited, current)
+    user = _with_edited_passwords(before, edited, current)
     user.enabled = source_of(lambda each: each.enabled).enabled
     user.sanitized = source_of(lambda each: each.sanitized).sanitized
 
@@ -45,15 +45,20 @@ def after_edit(
 
 
 def after_load(before: User | None, edited: User, current: User | None) -> User | None:
-    """As ``after_edit``, but all permissions are the file's, since ACL LOAD asks for
-    that."""
-    user = after_edit(before, edited, current)
-    if user is not None:
-        user.selectors = edited.selectors
+    """Return the user of an edited file for ACL LOAD. Of the changes of run time, it
+    keeps only a deletion, ``off`` and the passwords."""
+    merged = after_edit(before, edited, current)
+    if merged is None:
+        return None
+
+    user = edited.draft()
+    user.enabled = edited.enabled and merged.enabled
+    if not merged.no_password:
+        user.no_password, user.passwords = False, merged.passwords
     return user
 
 
-def with_edited_passwords(before: User, edited: User, current: User) -> User:
+def _with_edited_passwords(before: User, edited: User, current: User) -> User:
     """Return a copy of ``edited`` whose passwords have the changes of run time too."""
     user, old, new = edited.draft(), before.passwords, edited.passwords
     if (old, before.no_password) == (new, edited.no_password):

@@ -29,7 +29,7 @@ from felixresp.commands.users.acl_texts import (
     unknown_rule_at,
     unmatched_in_line,
 )
-from felixresp.commands.users.edits import after_load, with_edited_passwords
+from felixresp.commands.users.edits import after_load
 from felixresp.commands.users.rules import (
     Catalog,
     RuleError,
@@ -161,10 +161,17 @@ class Users:
         Raises BadUsersFile, and then changes nothing.
         """
         configured = self.configured._replace(lines=data)
-        found = self._with_revocations(self._parse_configured(configured, file))
-        if found[DEFAULT_USER].no_password:
-            default, password = found[DEFAULT_USER], self._settings.requirepass
-            found[DEFAULT_USER] = self._with_password(default, password)
+        found = self._parse_configured(configured, file)
+        has_own_password = not _has_only(found[DEFAULT_USER], configured.password)
+
+        # An unchanged file undoes the changes of run time, as in Redis. But whoever
+        # loads an edited one does not ask for old passwords and deleted users.
+        passwords = self.default.passwords
+        if _lines_of(found) != _lines_of(self.configured_users):
+            found = self._with_revocations(found)
+            passwords = found[DEFAULT_USER].passwords
+        if not has_own_password:
+            found[DEFAULT_USER] = self._with_requirepass(found[DEFAULT_USER], passwords)
 
         removed = self.change_all(found)
         self.set_configured(configured)
@@ -182,25 +189,20 @@ class Users:
         return {**found, DEFAULT_USER: default}
 
     def _with_revocations(self, found: dict[bytes, User]) -> dict[bytes, User]:
-        """Return a file's users, with the changes of run time that loading it keeps."""
         before = self.configured_users
+        users = {
+            name: after_load(before.get(name), user, self._users.get(name))
+            for name, user in found.items()
+        }
+        return {name: user for name, user in users.items() if user is not None}
 
-        # Whoever loads an edited file asks for the edit, and not for the return of old
-        # passwords and deleted users.
-        if _lines_of(found) != _lines_of(before):
-            users = {
-                name: after_load(before.get(name), user, self._users.get(name))
-                for name, user in found.items()
-            }
-            return {name: user for name, user in users.items() if user is not None}
-
-        # An unchanged file undoes all changes, as in Redis. But it has no say in a
-        # password that it leaves to requirepass.
-        default = found[DEFAULT_USER]
-        required = digest(self.configured.password.encode("utf-8", "surrogateescape"))
-        if default.no_password or list(default.passwords) == [required]:
-            default = with_edited_passwords(default, default, self.default)
-        return {**found, DEFAULT_USER: default}
+    def _with_requirepass(self, default: User, passwords: dict[bytes, None]) -> User:
+        """Give the default user ``requirepass``, unless ``passwords`` have replaced
+        it."""
+        user = self._with_password(default, self._settings.requirepass)
+        if passwords and user.passwords.keys().isdisjoint(passwords):
+            user.no_password, user.passwords = False, passwords
+        return user
 
     def change_all(self, found: Mapping[bytes, User]) -> list[User]:
         """As ``replace_all``, but persist the users first."""
@@ -290,6 +292,13 @@ class Users:
     def _apply_rules(self, user: User, rules: Iterable[bytes]) -> None:
         for rule in rules:
             change_user(user, rule, self.catalog, all_channels=self._all_channels)
+
+
+def _has_only(user: User, password: str) -> bool:
+    """Whether this is the user's only password. An empty one stands for ``nopass``."""
+    if not password:
+        return user.no_password
+    return list(user.passwords) == [digest(password.encode("utf-8", "surrogateescape"))]
 
 
 def _lines_of(users: Mapping[bytes, User]) -> set[bytes]:

@@ -19,8 +19,8 @@ from felixresp.system.private_files import allowed_bits, restrict
 _OWN_NAME: Final = re.compile(
     r"(journal|filling|shard|damaged)-[0-9]+|rewriting-[0-9a-f]+"
     r"|lock|reached|disk-reserves|(restore-|shards-)?unfinished"
-    r"|lmdb|(data|lock)\.mdb|(crash|report)\.txt"
-    r"|(shards|shard-reports|identity|stored-users)\.json"
+    r"|lmdb|creating|repairing|(data|lock)\.mdb|(crash|report)\.txt"
+    r"|(shards|shard-reports|identity|stored-users)\.json(\.new)?"
 )
 
 

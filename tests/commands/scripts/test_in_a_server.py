@@ -174,7 +174,7 @@ def test_a_scripts_commands_are_monitored_counted_and_tracked(tmp_path: Path) ->
 
 
 def test_a_proxied_client_is_judged_by_its_own_address(tmp_path: Path) -> None:
-    with RunningServer(STORES["memory"](tmp_path)) as running:
+    with RunningServer(STORES["memory"](tmp_path), protected_mode="no") as running:
         running.look(lambda server: setattr(server, "_secret", "s"))
         sock = running.connect_raw()
         preamble = make_preamble("s", b"192.0.2.1:9", b"plain", b"here:1", b"n")

@@ -12,6 +12,7 @@ from tests.support.waiting import until
 from tests.support.wire import Wire, named
 
 Contents = dict[str, tuple]  # By key. An empty value counts as none.
+USERS = "users"  # This is no key: it stands for the names of the ACL users.
 GROUP = "workers"
 SOON, LATER = b"+1", b"+86400000"  # Delays of scheduled jobs.
 DURABLE_CLAIMS = "queue:durable"
@@ -19,7 +20,8 @@ DURABLE_CLAIMS = "queue:durable"
 
 def read(client: Wire) -> Contents:
     keys = [key.decode() for key in client.call("KEYS", "*")]
-    return {key: _read_key(client, key) for key in keys}
+    users = tuple(name for name in client.call("ACL", "USERS") if name != b"default")
+    return {USERS: users, **{key: _read_key(client, key) for key in keys}}
 
 
 def differences(found: Contents, right: Contents) -> list[str]:

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.crash.power_cut.contents import DURABLE_CLAIMS
+from tests.crash.power_cut.contents import DURABLE_CLAIMS, USERS
 from tests.crash.power_cut.session import PROMISES, Refusal, Session
 from tests.crash.power_cut.writes import (
     Queue,
@@ -64,6 +64,20 @@ def queues(session: Session) -> None:
     session.begin("start after a shutdown")
     with session.server():
         both[0].work(10)
+
+
+@load
+def users(session: Session) -> None:
+    """Create and delete users, down to none, which removes their file."""
+    names = b"ann", b"bob", b"eve"
+    with session.server():
+        session.begin("new users")
+        for count, name in enumerate(names, 1):
+            session.write(USERS, names[:count], "ACL", "SETUSER", name, "on", ">secret")
+        session.begin("deleted users")
+        for count, name in enumerate(names, 1):
+            session.write(USERS, names[count:], "ACL", "DELUSER", name)
+        add_value(session, "string:after", b"a sync after the last reply")
 
 
 @load

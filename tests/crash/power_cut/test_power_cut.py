@@ -23,6 +23,15 @@ def test_a_power_cut_leaves_what_was_acknowledged(load, tmp_path) -> None:
     assert list(violations(recording, cases, keep=tmp_path / "wrong")) == []
 
 
+def test_no_power_cut_brings_a_deleted_user_back(tmp_path) -> None:
+    recording = Recording("users", tmp_path, seed=0)
+    cases = sample(recording, 600, seed=0, only="deleted users")
+
+    assert list(violations(recording, cases)) == []
+    for dropped in ("stored-users", "data$"):
+        assert any(violations(recording, cases, dropped)), dropped
+
+
 def test_dropped_syncs_are_noticed(tmp_path) -> None:
     recording = Recording("queues", tmp_path, seed=0)
     cases = sample(recording, 600, seed=0, only="jobs.*journal")

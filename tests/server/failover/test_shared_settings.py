@@ -97,7 +97,7 @@ def test_what_was_set_is_there_on_the_next_owner(
         setting(other, name, "new")
         for name in ("timeout", "group-max-attempts", "requirepass")
     ]
-    assert found == ["77", "9", "new"]
+    assert found == ["77", "9", ""]  # Only the hash of the password is stored.
     assert not any("new" in line for line in [*owner.lines, *other.lines])
 
 
@@ -136,7 +136,7 @@ def test_a_flag_that_changed_since_wins(start: Start) -> None:
     assert found == ("8", "7")
     assert run(changed, "PING", login="worker pw") == [True]
     told = [line for line in changed.lines if "set at run time" in line]
-    assert len(told) == 3  # the third is the default user
+    assert len(told) == 2  # the second is the default user
     assert not any(word in line for line in told for word in ("second", "third"))
     changed.terminate()
 
@@ -239,10 +239,12 @@ def test_a_setting_that_changes_another_leaves_the_flag_of_that(
     assert "pubsub 7 7 7" in changed.client_output_buffer_limit
 
 
-def begin(harness: PostgresHarness, **flags: Value) -> tuple[Settings, Users]:
+def begin(
+    harness: PostgresHarness, shard_id: int | None = None, **flags: Value
+) -> tuple[Settings, Users]:
     settings = Settings(**flags)
     users = Users(COMMANDS, settings)
-    load_shared_settings(harness.store, settings, users)
+    load_shared_settings(harness.store, settings, users, shard_id)
     return settings, users
 
 
@@ -257,13 +259,16 @@ def harness(database: str) -> Iterator[PostgresHarness]:
 def test_the_version_of_a_shards_users_is_kept_with_them(
     harness: PostgresHarness,
 ) -> None:
-    _, users = begin(harness)
+    _, users = begin(harness, shard_id=1)
     users.version = 7
     users.change(b"ann", [b"on"])
 
-    _, users = begin(harness)
+    _, users = begin(harness, shard_id=1)
 
     assert (users.version, users.names()) == (7, [b"ann", b"default"])
+
+
+PASSWORDS = "old", "saved", "newer", "other"
 
 
 class Host:
@@ -280,9 +285,8 @@ class Host:
         self._users = users_of(self._settings)
         self._keep = load_shared_settings(self._store, self._settings, self._users)
         self._store.port = 0
-        password = self._settings.requirepass
-        assert list(self._users.default.passwords) == [digest(password.encode())]
-        return password
+        (hashed,) = self._users.default.passwords
+        return next(each for each in PASSWORDS if digest(each.encode()) == hashed)
 
     def set(self, password: str) -> None:
         self._keep({"requirepass": password})
@@ -326,13 +330,13 @@ def test_the_next_primary_saves_what_an_earlier_one_has_set(hosts: list[Host]) -
 
     hosts[1].rewrite()
 
-    assert hosts[1].file.read_text() == "requirepass saved\n"
+    saved = Settings()
+    SettingsFile(saved).read(str(hosts[1].file))
+    assert list(users_of(saved).default.passwords) == [digest(b"saved")]
 
 
 @pytest.mark.parametrize("edited", ["old", "other"])
 def test_an_edit_of_a_saved_file_wins(hosts: list[Host], edited: str) -> None:
-    hosts[0].take_over()
-
     hosts[0].file.write_text(f"requirepass {edited}\n")
 
     assert hosts[0].take_over() == edited

@@ -43,7 +43,8 @@ def test_the_user_keeps_its_other_rules_and_its_stored_value(harness, capsys):
 
     users = begin(harness)
     users.change(b"other", [b"on"])
-    users.load(users.dump(), b"")  # As a shard does after each change of any user.
+    # A shard does this after each change of any user.
+    users.change_all(users.parse(users.dump(), b""))
 
     assert bytes(users.get(b"shop")) == line(b"pw", b"-@all +xadd")
     assert harness.store.load_settings()[SHOP] == stored

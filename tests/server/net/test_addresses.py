@@ -177,12 +177,12 @@ def ask_from(address: bytes, running: RunningServer) -> bytes:
 @pytest.mark.parametrize(
     ("address", "settings", "served"),
     [
-        (b"10.0.0.1:5000", {}, True),
-        (b"10.0.0.1:5000", {"protected_mode": "yes"}, False),
-        (b"[2001:db8::1]:5000", {"protected_mode": "yes"}, False),
-        (b"127.0.0.1:5000", {"protected_mode": "yes"}, True),
-        (b"[::1]:5000", {"protected_mode": "yes"}, True),
-        (b"/run/felixresp.sock:0", {"protected_mode": "yes"}, True),
+        (b"10.0.0.1:5000", {"protected_mode": "no"}, True),
+        (b"10.0.0.1:5000", {}, False),
+        (b"[2001:db8::1]:5000", {}, False),
+        (b"127.0.0.1:5000", {}, True),
+        (b"[::1]:5000", {}, True),
+        (b"/run/felixresp.sock:0", {}, True),
     ],
 )
 def test_protected_mode_refuses_who_comes_from_elsewhere_without_a_password(
@@ -200,27 +200,31 @@ def test_protected_mode_refuses_who_comes_from_elsewhere_without_a_password(
 
 def test_protected_mode_ends_with_a_password() -> None:
     store = MemoryStore(Settings())
-    with RunningServer(store, None, protected_mode="yes") as running:
+    with RunningServer(store, None) as running:
         running.connect().call("CONFIG", "SET", "requirepass", "secret")
 
         assert ask_from(b"10.0.0.1:5000", running).startswith(b"-NOAUTH")
 
 
 @pytest.mark.parametrize(
-    ("host", "settings", "warned"),
+    ("host", "settings", "warning"),
     [
-        ("127.0.0.1", {}, False),
-        ("0.0.0.0", {}, True),
-        ("0.0.0.0", {"requirepass": "secret"}, False),
-        ("0.0.0.0", {"protected_mode": "yes"}, False),
-        ("0.0.0.0", {"tls_port": 1}, False),  # a certificate is needed
-        ("0.0.0.0", {"tls_port": 1, "tls_auth_clients": "optional"}, True),
+        ("127.0.0.1", {}, ""),
+        ("0.0.0.0", {}, "refuses other machines"),
+        ("0.0.0.0", {"protected_mode": "no"}, "accepts all commands"),
+        ("0.0.0.0", {"requirepass": "secret"}, ""),
+        ("0.0.0.0", {"tls_port": 1}, ""),  # a certificate is needed
+        (
+            "0.0.0.0",
+            {"tls_port": 1, "tls_auth_clients": "no"},
+            "refuses other machines",
+        ),
     ],
 )
-def test_who_is_open_to_everybody_is_warned(
+def test_an_address_without_a_password_is_warned_of(
     host: str,
     settings: dict[str, Value],
-    warned: bool,
+    warning: str,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     with (
@@ -231,4 +235,6 @@ def test_who_is_open_to_everybody_is_warned(
         running.look(lambda server: warn_if_unprotected(server, [sock]))
     said = capsys.readouterr().err
 
-    assert ("without a password: pass --requirepass, or --protected" in said) == warned
+    assert (f"{warning} without a password: pass --requirepass" in said) == bool(
+        warning
+    )

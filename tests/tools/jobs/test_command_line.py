@@ -194,8 +194,8 @@ def test_a_url_may_also_be_a_name_or_a_text(line, url, key, text):
 @pytest.mark.parametrize(
     ("line", "url", "public"),
     [
-        ("", "redis://ann@v:1?db=2&", ""),
-        ("--url redis://a", "redis://a", ""),
+        ("", "redis://ann@v:1?db=2&", None),
+        ("--url redis://a", "redis://a", None),
         ("redis://a --url https://b/q", "redis://a", "https://b/q"),
         ("--url http://b --url unix:///a", "unix:///a", "http://b"),
     ],

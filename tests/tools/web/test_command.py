@@ -114,7 +114,7 @@ def test_an_empty_value_is_an_error(server: ServerProcess, flag: str | None) -> 
     done = fork_server.run("web", *words, "--port", str(server.port))
 
     assert done.returncode == 2
-    assert f"{flag or 'server'}: must not be empty" in done.stderr
+    assert f"{flag or 'server'}: it is empty" in done.stderr
 
 
 def test_a_port_that_is_taken_is_told(server: ServerProcess) -> None:
