@@ -108,6 +108,7 @@ def test_the_server_of_the_compose_file_is_healthy_and_runs_scripts(tmp_path):
         printed = Shell(server.port).run(" ".join(health_check), "EVAL 'return 7' 0")
 
     assert printed == "ready\n(integer) 7\n"
+    assert service["environment"]["FELIX_PROTECTED_MODE"] == "no"
     assert service["environment"].keys() <= set(VARIABLES)
     assert f"FELIX_DIR={volume.split(':')[1]}\n" in (ROOT / "Dockerfile").read_text()
 

@@ -194,7 +194,7 @@ def test_pasting_the_page_gives_the_users_that_are_tested(
 
 @needs("redis-cli", "bash")
 @pytest.mark.slow
-def test_saved_users_survive_a_restart(tmp_path):
+def test_saved_users_reach_another_server(tmp_path):
     prepare, save = GUIDE.blocks("sh", "The ACL file")
     make_file, start = prepare.splitlines()
     arguments = (
@@ -213,7 +213,9 @@ def test_saved_users_survive_a_restart(tmp_path):
         paste("".join(blocks), tmp_path, server.port)
 
     with (
-        ServerProcess.start(*arguments) as server,
+        ServerProcess.start(
+            tmp_path / "new", f"--aclfile={arguments[0]}/users.acl"
+        ) as server,
         Redis(HOST, server.port, username="keeper", password="keeper-secret") as client,
     ):
         assert client.ping()

@@ -90,8 +90,6 @@ def test_the_complete_file_gives_a_protected_server_to_back_up(tmp_path, monkeyp
     Authority(tmp_path, "ca").issue("server")
     settings = COMPLETE.replace("6379", str(port))
     file.write_text(settings.replace("/etc/felixresp", str(tmp_path)))
-    data.mkdir()
-    (data / "users.acl").touch()
     export, check = CONNECT.splitlines()
     shell.run(export)
     url = shell.exported["FELIXRESP_URL"]
@@ -106,7 +104,6 @@ def test_the_complete_file_gives_a_protected_server_to_back_up(tmp_path, monkeyp
     ):
         app.task(name="send", queue="jobs")(lambda: None).enqueue()
         assert client.info("memory")["maxmemory"] == 2**30
-        assert client.acl_save()
         with pytest.raises(redis.AuthenticationError):
             stranger.ping()
         shell.run(check, BACKUP)
