@@ -20,6 +20,13 @@ class RefusalLog:
         if self._is_due("too many"):
             log_line(f"clients are refused: {connected} are connected")
 
+    def no_password(self, address: bytes) -> None:
+        if self._is_due("no password"):
+            log_line(
+                f"{address.decode()} is refused, as there is no password: pass"
+                " --requirepass, or --protected-mode no"
+            )
+
     def no_primary(self) -> None:
         if self._is_due("no primary"):
             log_line("clients are disconnected: no primary has answered in time")

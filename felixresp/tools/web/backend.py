@@ -9,6 +9,7 @@ from functools import cache, partial
 from ssl import SSLContext
 from typing import Any
 
+import redis.asyncio.connection
 from redis.asyncio import (
     Connection,
     ConnectionPool,
@@ -37,6 +38,7 @@ from felixresp.tools.queries.connection import Arg
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 from felixresp.tools.web.access.hiding import refuse_text_search, reply_filter
 from felixresp.worker.fail_fast import ask_to_fail_fast
+from felixresp.worker.protected_mode import ProtectedModeError, parser_class
 
 _POOL_SIZE = 4  # Concurrent requests per user.
 _CONNECT_S = 3
@@ -68,11 +70,7 @@ class _TryAgain(ReplyError):
     """A shard has no owner, or the store is away."""
 
 
-class _DeniedError(RedisError):
-    """Not a ResponseError, which redis-py ignores while it sets a connection up."""
-
-
-class _BaseConnection(AbstractConnection):
+class _FailsFast(AbstractConnection):
     async def connect(self) -> None:
         """Connect if necessary, and ask to fail fast while a shard is down. The pool
         calls this before each request."""
@@ -80,24 +78,16 @@ class _BaseConnection(AbstractConnection):
             await super().connect()  # type: ignore[no-untyped-call]
             await ask_to_fail_fast(self)
 
-    async def read_response(self, *args: Any, **options: Any) -> Any:
-        try:
-            return await super().read_response(*args, **options)
-        except ResponseError as error:
-            if str(error).startswith("DENIED "):
-                raise _DeniedError(str(error)) from None
-            raise
 
-
-class _TcpConnection(_BaseConnection, Connection):
+class _TcpConnection(_FailsFast, Connection):
     pass
 
 
-class _UnixConnection(_BaseConnection, UnixDomainSocketConnection):
+class _UnixConnection(_FailsFast, UnixDomainSocketConnection):
     pass
 
 
-class _TlsConnection(_BaseConnection, SSLConnection):
+class _TlsConnection(_FailsFast, SSLConnection):
     """Uses our SSL context: older redis-py releases lack some ``ssl_*`` options."""
 
     def __init__(self, *, context: SSLContext, **options: Any) -> None:
@@ -109,7 +99,11 @@ class _TlsConnection(_BaseConnection, SSLConnection):
 def _connection_options(text: str) -> dict[str, Any]:
     """Return only the address options: others in the URL would override ours."""
     url = ServerUrl.parse(text)
-    options: dict[str, Any] = {"db": url.database, "connection_class": _TcpConnection}
+    options: dict[str, Any] = {
+        "db": url.database,
+        "connection_class": _TcpConnection,
+        "parser_class": parser_class(redis.asyncio.connection),
+    }
     if url.scheme == "unix":
         return options | {"connection_class": _UnixConnection, "path": url.path}
     if url.scheme == "rediss":
@@ -232,10 +226,10 @@ class Backend:
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._execute(request)
+        except ProtectedModeError as error:
+            raise Denied(str(error)) from None
         except AuthenticationError as error:
             raise SignedOut(str(error)) from None
-        except _DeniedError as error:
-            raise Denied(str(error)) from None
         except NoPermissionError as error:
             raise NotAllowed(str(error)) from None
         except TryAgainError as error:  # A shard has no owner, or the store is away.

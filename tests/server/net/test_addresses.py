@@ -198,6 +198,14 @@ def test_protected_mode_refuses_who_comes_from_elsewhere_without_a_password(
         assert answer.count(b"\r\n") == 1
 
 
+def test_a_refused_machine_is_logged_once(capsys: pytest.CaptureFixture[str]) -> None:
+    with RunningServer(MemoryStore(Settings()), None) as running:
+        for _ in range(2):
+            ask_from(b"10.0.0.1:5000", running)
+
+    assert capsys.readouterr().err.count("10.0.0.1:5000 is refused") == 1
+
+
 def test_protected_mode_ends_with_a_password() -> None:
     store = MemoryStore(Settings())
     with RunningServer(store, None) as running:

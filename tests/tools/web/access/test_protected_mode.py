@@ -1,23 +1,24 @@
-"""The dashboard passes on the advice of a server whose protected-mode refuses it."""
+"""The dashboard and the library pass on the advice of a server's protected-mode."""
 
 from __future__ import annotations
 
 import socket
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 from threading import Thread
 
 import pytest
-from redis import Redis
+from redis import AuthenticationError, Redis
 
 from felixresp.server.net.connection import PROTECTED
+from felixresp.tasks import App
 from felixresp.tools.web.backend import Backend, Denied, Unreachable
 from tests.support.server_process import HOST
 from tests.tools.web.access.test_scraping import header
 from tests.tools.web.reader import Reader
 
-ADVICE = PROTECTED.decode()[1:].strip()
+ADVICE = PROTECTED.decode().removeprefix("-DENIED").strip()
 
 
 class _Refusing(BaseRequestHandler):
@@ -36,6 +37,13 @@ def refusing() -> Iterator[str]:
         Thread(target=mock.serve_forever, args=(0.01,)).start()
         yield f"redis://{HOST}:{mock.server_address[1]}"
         mock.shutdown()
+
+
+def test_an_enqueue_raises_the_advice(refusing: str) -> None:
+    with closing(App(refusing)) as app, pytest.raises(AuthenticationError) as refusal:
+        app.task(name="send")(lambda: None).enqueue()
+
+    assert ADVICE in str(refusal.value)
 
 
 def test_a_page_quotes_the_server(refusing: str) -> None:
