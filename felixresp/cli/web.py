@@ -70,7 +70,7 @@ def _serve(server: str, args: argparse.Namespace) -> int:
             server,
             (args.listen, args.port),
             args.public_url,
-            args.metrics_match,
+            args.metrics_match or "",
             requires_sign_in=requires_sign_in(args),
             hides_arguments=args.hide_arguments,
         )
@@ -163,7 +163,7 @@ def parser() -> argparse.ArgumentParser:
     )
     command.add_argument(
         "--metrics-match",
-        default="",
+        type=non_blank,
         metavar="PATTERN",
         help="always export per-queue metrics for the queues that match this glob,"
         " such as 'mail*'",

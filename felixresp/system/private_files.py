@@ -44,9 +44,18 @@ def restrict(path: Path, allowed: int) -> None:
     """Take all but the ``allowed`` permissions from a file or folder, if this user may
     change its mode."""
     with suppress(OSError):
-        mode = stat.S_IMODE(path.stat().st_mode)
+        status = path.stat()
+        mode = stat.S_IMODE(status.st_mode)
+        # Linux clears setgid at a chmod by a user who is not in the group. The group
+        # would then get none of the folder's new files.
+        if mode & stat.S_ISGID and not _is_root_or_in_group(status.st_gid):
+            return
         if excess := mode & 0o777 & ~allowed:
             path.chmod(mode & ~excess)
+
+
+def _is_root_or_in_group(group_id: int) -> bool:
+    return os.geteuid() == 0 or group_id in (os.getegid(), *os.getgroups())
 
 
 def is_public(path: Path) -> bool:

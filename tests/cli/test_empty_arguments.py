@@ -43,6 +43,7 @@ EMPTY = [
     "copy unix:///none unix:///none --match ''",
     "restore file ''",
     "move data ''",
+    "web --metrics-match ''",
     "move '' data",
     "reset-users ''",
     "repair ''",

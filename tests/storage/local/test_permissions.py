@@ -6,9 +6,14 @@ import os
 import stat
 import subprocess
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from felixresp.commands.error_texts import CommandError
+from felixresp.config import Settings
+from felixresp.server.config_files.acl_file import users_of
+from felixresp.server.config_files.settings_rewrite import rewrite
 from felixresp.storage.local.permissions import make_store_private
 from tests.shards.nodes import Node
 from tests.support.fork_server import FELIXRESP
@@ -154,8 +159,6 @@ def test_a_backup_does_not_inherit_a_public_mode(tmp_path, old, new):
         ("", ["CONFIG SET requirepass secret"], 0o600),
         ("", ["ACL SETUSER a on >secret"], 0o600),
         ("tls-key-file-pass secret", [], 0o600),
-        ("store postgresql://a@b/c", [], 0o644),
-        ("store postgresql://a:secret@b/c", [], 0o600),
     ],
 )
 def test_config_rewrite_hides_a_file_with_a_password(tmp_path, text, commands, mode):
@@ -165,12 +168,55 @@ def test_config_rewrite_hides_a_file_with_a_password(tmp_path, text, commands, m
     file.chmod(0o644)
 
     with (
-        ServerProcess.start(tmp_path / "data", "--store=", file=file) as server,
+        ServerProcess.start(tmp_path / "data", file=file) as server,
         Wire(server.port) as wire,
     ):
         wire.call_many([each.split() for each in (*commands, "CONFIG REWRITE")])
 
     assert mode_of(file) == mode
+
+
+@pytest.mark.parametrize(
+    ("url", "mode"),
+    [("a@b/c", 0o644), ("a:secret@b/c", 0o600), ("a@b/c?password=secret", 0o600)],
+)
+def test_config_rewrite_knows_the_password_of_postgresql(tmp_path, url, mode):
+    tmp_path.chmod(0o755)
+    settings, file = Settings(), tmp_path / "felixresp.conf"
+    file.write_text(f"store postgresql://{url}")
+    file.chmod(0o644)
+    settings.file = str(file)
+
+    rewrite(settings, users_of(settings))
+
+    assert mode_of(file) == mode
+
+
+def test_config_rewrite_fails_if_the_file_stays_public(tmp_path, monkeypatch):
+    settings, file = Settings(requirepass="secret"), tmp_path / "felixresp.conf"
+    file.touch()
+    file.chmod(0o666)
+    settings.file, settings.changed = str(file), {"requirepass"}
+    monkeypatch.setattr(os, "chmod", Mock(side_effect=PermissionError))
+
+    with pytest.raises(CommandError) as refusal:
+        rewrite(settings, users_of(settings))
+
+    assert b"chmod o-rwx" in refusal.value.text
+    assert file.read_text() == ""
+
+
+def test_a_folder_stays_setgid_for_a_user_outside_its_group(tmp_path, monkeypatch):
+    (tmp_path / "lock").touch()
+    publish(tmp_path)
+    tmp_path.chmod(0o2755)
+    monkeypatch.setattr(os, "geteuid", lambda: 1)
+    monkeypatch.setattr(os, "getegid", lambda: -1)
+    monkeypatch.setattr(os, "getgroups", list)
+
+    make_store_private(tmp_path)
+
+    assert (mode_of(tmp_path), access(tmp_path / "lock")) == (0o2755, {0o040})
 
 
 def test_acl_save_hides_the_file(tmp_path):
