@@ -168,21 +168,7 @@ def test_a_configured_password_holds(
     assert users.authenticate(b"default", b"secret")
 
 
-def test_a_password_without_effect_is_warned_of(
-    capfd: pytest.CaptureFixture[str],
-) -> None:
-    Path("a").write_text("user default on >old\nrequirepass new")
+def test_an_empty_variable_does_not_choose_another_store() -> None:
+    Path("a").write_text("store postgresql://felix@db/queues")
 
-    users_of("a")
-
-    assert "requirepass has no effect:" in capfd.readouterr().err
-
-
-def test_a_password_that_agrees_with_the_default_user_is_no_warning(
-    capfd: pytest.CaptureFixture[str],
-) -> None:
-    Path("a").write_text("requirepass new\nuser default on >new >other\n")
-
-    users_of("a")
-
-    assert capfd.readouterr().err == ""
+    assert settings_of("a", FELIX_STORE="").store == "postgresql://felix@db/queues"

@@ -48,7 +48,8 @@ def test_data_goes_to_postgresql_and_back(
     assert main(["move", database, str(back.directory), ALLOW]) == 0
     back.open()
 
-    assert capsys.readouterr().out.endswith("is not moved: timeout, user a\n")
+    assert capsys.readouterr().out.endswith("is not moved: timeout\n")
+    assert list(back.store.load_settings()) == [b"user a"]
     assert there == before
     assert back.describe() == later
     back.close()

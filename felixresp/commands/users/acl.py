@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Outcome, disconnect
-from felixresp.commands.error_texts import CommandError, bad_subcommand, wrong_arity
+from felixresp.commands.error_texts import (
+    CommandError,
+    bad_subcommand,
+    escaped,
+    wrong_arity,
+)
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container
 from felixresp.commands.sharding.user_changes import for_all_shards
@@ -36,6 +41,7 @@ from felixresp.redaction import ends_in_newline, newline_warning
 _DEFAULT_BITS = 256
 _BITS_MAX = 4096
 _DEFAULT_LOG_COUNT = 10
+_LISTED_BYTES_MAX = 1000
 _DENIED_ACTIONS = {
     Reason.COMMAND: b"run the '%b' command",
     Reason.KEY: b"access the '%b' key",
@@ -123,19 +129,25 @@ def list_(ctx: Context, _args: Args) -> Reply:
 
 @for_all_shards
 def load(ctx: Context, _args: Args) -> Answer:
-    file = _users_file(ctx)
+    file, users = _users_file(ctx), ctx.server.users
+    before = users.dump()
     try:
-        removed = ctx.server.users.load(ctx.server.users_file.read(), file)
+        removed = users.load(ctx.server.users_file.read(), file)
     except OSError as error:
         reason = (error.strerror or str(error)).encode()
         raise unreadable_users_file(file, reason) from None
     except BadUsersFile as error:
         raise CommandError(b"ERR " + error.text) from None
 
+    if changed := set(users.dump().splitlines()) - set(before.splitlines()):
+        names = sorted(line.split(b" ")[1] for line in changed)
+        listed = escaped(b", ".join(names)[:_LISTED_BYTES_MAX]).decode()
+        ctx.keyspace.ledger.notices.append(f"ACL LOAD has added or changed {listed}")
+
     targets = [
         client
         for client in ctx.server.clients()
-        if client.user in removed or ctx.server.users.has_forbidden_subscription(client)
+        if client.user in removed or users.has_forbidden_subscription(client)
     ]
     return Outcome(OK, disconnect(ctx, targets))
 
@@ -160,7 +172,7 @@ def save(ctx: Context, _args: Args) -> Reply:
     except OSError:
         raise CommandError(USERS_NOT_SAVED) from None
 
-    users.set_configured(users.configured._replace(lines=lines))
+    users.note_saved(lines)
     return OK
 
 

@@ -10,15 +10,19 @@ Here ``before`` and ``edited`` are the user as the file or the flags define it, 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from felixresp.commands.users.user import User
 
 
 def after_edit(
-    before: User | None, edited: User | None, current: User | None
+    before: User | None,
+    edited: User | None,
+    current: User | None,
+    revoked: Collection[bytes] = (),
 ) -> User | None:
-    """Return the user with both the edit and the changes of run time."""
+    """Return the user with both the edit and the changes of run time. ``revoked`` has
+    the passwords that were both added and removed at run time."""
     if before is None or edited is None:
         return edited
     if current is None:
@@ -27,7 +31,7 @@ def after_edit(
     def source_of(part: Callable[[User], object]) -> User:
         return edited if part(edited) != part(before) else current
 
-    user = _with_edited_passwords(before, edited, current)
+    user = _with_edited_passwords(before, edited, current, revoked)
     user.enabled = source_of(lambda each: each.enabled).enabled
     user.sanitized = source_of(lambda each: each.sanitized).sanitized
 
@@ -58,19 +62,25 @@ def after_load(before: User | None, edited: User, current: User | None) -> User 
     return user
 
 
-def _with_edited_passwords(before: User, edited: User, current: User) -> User:
+def _with_edited_passwords(
+    before: User, edited: User, current: User, revoked: Collection[bytes]
+) -> User:
     """Return a copy of ``edited`` whose passwords have the changes of run time too."""
     user, old, new = edited.draft(), before.passwords, edited.passwords
     if (old, before.no_password) == (new, edited.no_password):
         user.passwords, user.no_password = current.passwords, current.no_password
+        return user
 
-    # An edit that keeps none of the old passwords replaces all, so that a forgotten one
-    # can be replaced. But ``nopass`` removes none that was set at run time.
-    elif edited.no_password or not old.keys().isdisjoint(new):
-        kept = [each for each in current.passwords if each in new or each not in old]
-        added = [each for each in new if each not in old]
-        user.passwords = dict.fromkeys([*kept, *added])
-        user.no_password = edited.no_password and not user.passwords
+    # An edit with only unknown passwords replaces all, so that a forgotten one can be
+    # replaced. One with a password from run time only catches up with that change.
+    known = {*old, *current.passwords, *revoked}
+    if known.isdisjoint(new) and not edited.no_password:
+        return user
+
+    kept = [each for each in current.passwords if each in new or each not in old]
+    added = [each for each in new if each not in known]
+    user.passwords = dict.fromkeys([*kept, *added])
+    user.no_password = edited.no_password and not user.passwords
     return user
 
 

@@ -37,7 +37,7 @@ from felixresp.commands.users.rules import (
     change_user,
     joined,
 )
-from felixresp.commands.users.user import DEFAULT_USER, User, digest
+from felixresp.commands.users.user import DEFAULT_USER, User
 from felixresp.config import Settings
 
 _SPACES = b" \t\r\n"
@@ -149,11 +149,25 @@ class Users:
         """Serialise all users in the format of the ACL file."""
         return b"".join(bytes(user) + b"\n" for user in self.all())
 
-    def set_configured(self, configured: Configured) -> None:
-        """Remember what the flags and files now define. No user changes."""
+    def set_configured(
+        self, configured: Configured, users: Mapping[bytes, User] | None = None
+    ) -> None:
+        """Remember what the flags and files now define. No user changes.
+
+        A caller that has the ``users`` of these lines passes them, as parsing thousands
+        takes seconds.
+        """
+        if users is None:
+            users = self.parse(configured.lines, b"")
         self.configured = configured
-        self.configured_users = self._parse_configured(configured, b"")
+        self.has_password_line = _has_password_line(users)
+        self.configured_users = self._with_default(users, configured.password)
         self.on_configured()
+
+    def note_saved(self, lines: bytes) -> None:
+        """Remember that the ACL file now has these lines from ``dump``."""
+        users = {name: user.draft() for name, user in self._users.items()}
+        self.set_configured(self.configured._replace(lines=lines), users)
 
     def load(self, data: bytes, file: bytes) -> list[User]:
         """Replace all users with those of an ACL file; return the removed users.
@@ -161,31 +175,37 @@ class Users:
         Raises BadUsersFile, and then changes nothing.
         """
         configured = self.configured._replace(lines=data)
-        found = self._parse_configured(configured, file)
-        has_own_password = not _has_only(found[DEFAULT_USER], configured.password)
+        parsed = self.parse(data, file)
+        in_file = self._with_default(parsed, configured.password)
 
         # An unchanged file undoes the changes of run time, as in Redis. But whoever
         # loads an edited one does not ask for old passwords and deleted users.
-        passwords = self.default.passwords
-        if _lines_of(found) != _lines_of(self.configured_users):
-            found = self._with_revocations(found)
+        found, passwords = dict(in_file), self.default.passwords
+        if _lines_of(in_file) != _lines_of(self.configured_users):
+            found = self._with_revocations(in_file)
             passwords = found[DEFAULT_USER].passwords
-        if not has_own_password:
-            found[DEFAULT_USER] = self._with_requirepass(found[DEFAULT_USER], passwords)
+
+        # A file that leaves the password to requirepass does not change it.
+        if not _has_password_line(parsed):
+            default = self._with_password(
+                found[DEFAULT_USER], self._settings.requirepass
+            )
+            if passwords:
+                default.no_password, default.passwords = False, passwords
+            found[DEFAULT_USER] = default
 
         removed = self.change_all(found)
-        self.set_configured(configured)
+        self.set_configured(configured, parsed)
         return removed
 
-    def _parse_configured(
-        self, configured: Configured, file: bytes
+    def _with_default(
+        self, found: Mapping[bytes, User], password: str
     ) -> dict[bytes, User]:
-        """Raises BadUsersFile."""
-        found = self.parse(configured.lines, file)
+        """Complete a file's users with the default user and ``requirepass``."""
         default = found.get(DEFAULT_USER) or self._new_default()
         # ACL SAVE may have written ``nopass`` before there was a password.
         if default.no_password:
-            default = self._with_password(default, configured.password)
+            default = self._with_password(default, password)
         return {**found, DEFAULT_USER: default}
 
     def _with_revocations(self, found: dict[bytes, User]) -> dict[bytes, User]:
@@ -195,14 +215,6 @@ class Users:
             for name, user in found.items()
         }
         return {name: user for name, user in users.items() if user is not None}
-
-    def _with_requirepass(self, default: User, passwords: dict[bytes, None]) -> User:
-        """Give the default user ``requirepass``, unless ``passwords`` have replaced
-        it."""
-        user = self._with_password(default, self._settings.requirepass)
-        if passwords and user.passwords.keys().isdisjoint(passwords):
-            user.no_password, user.passwords = False, passwords
-        return user
 
     def change_all(self, found: Mapping[bytes, User]) -> list[User]:
         """As ``replace_all``, but persist the users first."""
@@ -294,11 +306,10 @@ class Users:
             change_user(user, rule, self.catalog, all_channels=self._all_channels)
 
 
-def _has_only(user: User, password: str) -> bool:
-    """Whether this is the user's only password. An empty one stands for ``nopass``."""
-    if not password:
-        return user.no_password
-    return list(user.passwords) == [digest(password.encode("utf-8", "surrogateescape"))]
+def _has_password_line(users: Mapping[bytes, User]) -> bool:
+    """Whether a file's users set the default user's password, in place of
+    ``requirepass``."""
+    return DEFAULT_USER in users and not users[DEFAULT_USER].no_password
 
 
 def _lines_of(users: Mapping[bytes, User]) -> set[bytes]:

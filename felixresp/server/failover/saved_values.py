@@ -18,6 +18,8 @@ _KEPT_MAX: Final = 32
 _SAME_AS_STARTED: Final = b"same as started: "
 # The same for a third row, which has the values that servers have started with in full.
 _IN_FULL: Final = b"in full: "
+# The same for a fourth row, which has the hashes of a user's revoked passwords.
+_REVOKED: Final = b"revoked: "
 
 
 class SavedValues:
@@ -60,6 +62,16 @@ class SavedValues:
             texts, _ = self._rows.setdefault(_digest(_IN_FULL + name), ([], {}))
             _move_to_end(texts, own.decode("latin-1"))
 
+    def note_revoked(self, name: bytes, password: bytes) -> None:
+        """Remember a password that was added and removed at run time. The operator may
+        have copied it into a file meanwhile."""
+        hashes, _ = self._rows.setdefault(_digest(_REVOKED + name), ([], {}))
+        _move_to_end(hashes, password.decode())
+
+    def revoked(self, name: bytes) -> list[bytes]:
+        hashes, _ = self._rows.get(_digest(_REVOKED + name), ([], {}))
+        return [each.encode() for each in hashes]
+
     def is_edit(self, name: bytes, own: bytes, started: bytes) -> bool:
         """Whether ``own``, which this server starts with, is an operator's change.
         ``started`` is the value from before any change at run time."""
@@ -88,7 +100,7 @@ class SavedValues:
         )
 
     def forget(self, name: bytes) -> None:
-        for prefix in (b"", _SAME_AS_STARTED, _IN_FULL):
+        for prefix in (b"", _SAME_AS_STARTED, _IN_FULL, _REVOKED):
             self._rows.pop(_digest(prefix + name), None)
 
 

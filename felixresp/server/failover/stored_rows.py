@@ -20,6 +20,9 @@ SAVED_VALUES: Final = b"saved values"
 # Release 0.10.0 stored the password itself in this row. The default user's row has its
 # hash, so this one is deleted.
 CLEAR_PASSWORD: Final = b"requirepass"
+# This is no row, but a name among the saved values. It has the hashes of a requirepass
+# that a line ``user default`` overrides.
+OVERRIDDEN_PASSWORD: Final = b"overridden requirepass"
 
 
 def copy_users(source: Store, target: Store) -> set[bytes]:
@@ -44,7 +47,7 @@ def drop_users(store: Store) -> set[bytes]:
 
     # The saved values of settings stay.
     saved = SavedValues(rows[SAVED_VALUES].value if SAVED_VALUES in rows else b"", "")
-    for name in changed:
+    for name in (*changed, OVERRIDDEN_PASSWORD):
         saved.forget(name)
     has_settings = bool(rows.keys() - changed.keys() - {SAVED_VALUES})
     changed[SAVED_VALUES] = SharedSettings(b"", saved.dump()) if has_settings else None

@@ -6,6 +6,7 @@ import pytest
 
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.edits import after_edit, closest
+from felixresp.commands.users.user import digest
 from felixresp.commands.users.users import Users
 from felixresp.config import Settings
 
@@ -40,7 +41,12 @@ def line(found):
         ("nopass", ">c", ">b", ">c"),
         (">a", ">a >c", ">b", ">b >c"),
         (">a >b", ">b", ">a >b >c", ">b >c"),
+        (">a >b", ">b", ">a", ""),
         (">a", "", ">b", ""),
+        # A password from run time that is copied into the file replaces only the old.
+        (">a", ">b", ">a >b", ">b"),
+        (">a", ">b", ">b >c", ">b >c"),
+        (">a", ">revoked", ">c", ">c"),
         (">a", "nopass", ">b", ">b"),
         (">a", "nopass", ">a +get", "nopass +get"),
         # A deleted user returns only with a new password.
@@ -53,7 +59,7 @@ def line(found):
     ],
 )
 def test_an_edit_overrides_only_what_it_changes(before, edited, current, result):
-    found = after_edit(user(before), user(edited), user(current))
+    found = after_edit(user(before), user(edited), user(current), [digest(b"revoked")])
 
     assert line(found) == line(user(result))
 

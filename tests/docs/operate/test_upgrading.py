@@ -24,7 +24,7 @@ def test_the_archive_brings_back_a_running_job_with_its_claim(tmp_path):
     data = tmp_path / "data"
     script = "".join(PAGE.blocks("sh")).replace("/backup", str(tmp_path))
     lines = script.replace("/var/lib/felixresp", str(data)).splitlines()
-    pack, unpack = (line for line in lines if line.startswith("tar "))
+    pack, unpack = (line for line in lines if "tar -C" in line)
     with ServerProcess.start(data, "--journal-segment-bytes", "1mb") as server:
         shell = Shell(server.port)
         shell.run(_RUNNING_JOB)

@@ -204,6 +204,38 @@ def test_requirepass_beats_a_stored_nopass(deployment, command):
     deployment.expect(["default old", "worker leaked", "intern intern"])
 
 
+@pytest.mark.parametrize("saved", ["old", "new"])
+def test_a_changed_flag_replaces_a_password_that_was_saved(deployment, saved):
+    deployment.start()
+    deployment.run("old", *REVOKE, f"CONFIG SET requirepass {saved}", "ACL SAVE")
+
+    for flag in ("old", "", "old") if saved == "new" else ():
+        deployment.restart(flag)
+        deployment.expect(AFTER_REVOKING)
+
+    for _ in range(2):
+        deployment.restart("other")
+        deployment.expect(["default other", "worker fresh"])
+        assert "requirepass has no effect" not in "".join(deployment.node.server.lines)
+
+
+def test_a_line_overrides_requirepass_at_the_first_start(directory):
+    directory.users.write_text("user default on >new +@all")
+
+    directory.start()
+
+    directory.expect(["default new"])
+    assert "requirepass has no effect" in directory.node.log
+
+
+def test_a_load_names_the_users_that_it_brings_back(directory):
+    directory.start()
+
+    directory.run("old", *REVOKE, "ACL LOAD")
+
+    until(lambda: "ACL LOAD has added or changed intern, worker" in directory.node.log)
+
+
 def test_a_flag_that_is_emptied_removes_no_stored_password(directory):
     directory.start()
     directory.run("old", *REVOKE)
@@ -224,6 +256,26 @@ def test_a_flag_that_has_caught_up_does_not_undo_the_next_change(directory):
     directory.expect(["default other", "worker fresh"])
 
 
+@pytest.mark.parametrize("save", ["PING", "ACL SAVE"])
+@pytest.mark.parametrize(
+    ("change", "passwords"),
+    [
+        ("ACL SETUSER default >other", ["new", "other"]),
+        ("CONFIG SET requirepass other", ["other"]),
+    ],
+)
+def test_a_second_change_of_the_password_survives_the_first_start_since(
+    directory, save, change, passwords
+):
+    """The flag got the first new password, and the server was not restarted for it."""
+    directory.start()
+    directory.run("old", *REVOKE, save, change)
+
+    for _ in range(2):
+        directory.restart("new")
+        directory.expect([*(f"default {each}" for each in passwords), "worker fresh"])
+
+
 def test_config_get_shows_no_revoked_password(directory):
     directory.start()
     directory.run("old", *REVOKE)
@@ -231,7 +283,7 @@ def test_config_get_shows_no_revoked_password(directory):
     directory.restart()
 
     assert directory.run("new", "CONFIG GET requirepass") == [b"requirepass", b""]
-    assert "the password was changed at run time" in directory.node.log
+    assert "requirepass has no effect" in directory.node.log
 
 
 def test_a_directory_stores_no_settings_and_no_clear_password(directory):
