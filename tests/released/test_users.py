@@ -50,3 +50,15 @@ def test_a_directory_is_rolled_back_with_its_users_as_an_acl_file(tmp_path, last
     with start(tmp_path, last) as server:
         assert accepted(server.port) == AFTER_REVOKING
         assert run(server, "new", "XLEN mail") == 1
+
+
+def test_the_new_default_of_protected_mode_is_no_edit(tmp_path, database, last):
+    (tmp_path / "users.acl").touch()
+    with start(tmp_path, (), *store_flags(database)) as server:
+        run(server, "old", "CONFIG SET protected-mode no")
+        server.terminate()
+
+    for release in (last, ()):
+        with start(tmp_path, release, *store_flags(database)) as server:
+            assert run(server, "old", "CONFIG GET protected-mode")[1] == b"no"
+            server.terminate()

@@ -385,3 +385,16 @@ def test_a_shard_that_restarts_alone_takes_no_edit_that_the_others_lack(director
 
     directory.restart()
     directory.expect(["default new", "worker loaded"])
+
+
+@SLOW
+def test_a_flag_is_no_edit_after_a_shard_has_restarted_with_saved_settings(directory):
+    directory.shards = 2
+    directory.start()
+    directory.run("old", *REVOKE, "CONFIG REWRITE")
+    os.kill(directory.node.children()["shard 0"], signal.SIGKILL)
+    until(lambda: directory.node.log.count(": serving") == 3)
+
+    directory.restart()
+
+    directory.expect(AFTER_REVOKING)
