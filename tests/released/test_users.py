@@ -13,7 +13,7 @@ from tests.server.failover.test_stored_users import (
     run,
 )
 from tests.support.postgresql import store_flags
-from tests.support.server_process import ServerProcess, free_port
+from tests.support.server_process import ServerProcess
 
 pytestmark = pytest.mark.slow
 last = test_upgrade.last
@@ -52,14 +52,13 @@ def test_a_directory_is_rolled_back_with_its_users_as_an_acl_file(tmp_path, last
         assert run(server, "new", "XLEN mail") == 1
 
 
-def test_the_new_default_of_protected_mode_is_no_edit(tmp_path, database, last):
+def test_protected_mode_stays_off_through_a_rolling_upgrade(tmp_path, database, last):
     (tmp_path / "users.acl").touch()
-    flags = *store_flags(database), f"--port={free_port()}"  # It is the same server.
-    with start(tmp_path, (), *flags) as server:
+    with start(tmp_path, (), *store_flags(database)) as server:
         run(server, "old", "CONFIG SET protected-mode no")
         server.terminate()
 
-    for release in (last, ()):
-        with start(tmp_path, release, *flags) as server:
+    for release in (last, ()):  # Each has another port, so it is another server.
+        with start(tmp_path, release, *store_flags(database)) as server:
             assert run(server, "old", "CONFIG GET protected-mode")[1] == b"no"
             server.terminate()
