@@ -13,7 +13,7 @@ from tests.server.failover.test_stored_users import (
     run,
 )
 from tests.support.postgresql import store_flags
-from tests.support.server_process import ServerProcess
+from tests.support.server_process import ServerProcess, free_port
 
 pytestmark = pytest.mark.slow
 last = test_upgrade.last
@@ -54,11 +54,13 @@ def test_a_directory_is_rolled_back_with_its_users_as_an_acl_file(tmp_path, last
 
 def test_protected_mode_stays_off_through_a_rolling_upgrade(tmp_path, database, last):
     (tmp_path / "users.acl").touch()
-    with start(tmp_path, (), *store_flags(database)) as server:
+    flags = store_flags(database)
+    with start(tmp_path, (), *flags, f"--port={free_port()}") as server:
         run(server, "old", "CONFIG SET protected-mode no")
         server.terminate()
 
-    for release in (last, ()):  # Each has another port, so it is another server.
-        with start(tmp_path, release, *store_flags(database)) as server:
+    # Every start gets a new port, so the store sees three different servers.
+    for release in (last, ()):
+        with start(tmp_path, release, *flags, f"--port={free_port()}") as server:
             assert run(server, "old", "CONFIG GET protected-mode")[1] == b"no"
             server.terminate()
