@@ -144,9 +144,9 @@ def _entries_read(group: Group) -> int | None:
 
 
 def _has_only_trimmed_gaps(stream: Stream) -> bool:
-    """Tell whether the only gaps in the stream lie where XTRIM has kept dead letters.
+    """Tell whether the only gaps in the stream lie where trims have kept dead letters.
 
-    With gaps, Redis reports lag and entries-read as unknown. But its XTRIM would have
+    With gaps, Redis reports lag and entries-read as unknown. But its trims would have
     left no gaps there, so the two must still be known.
     """
     return bool(stream.spared_until) and stream.max_deleted_id <= stream.spared_until

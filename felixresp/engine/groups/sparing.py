@@ -1,7 +1,7 @@
-"""XTRIM without a policy: spare, that is keep, dead letters that ran out of attempts.
+"""A trim without a policy, by XTRIM or XADD: spare, that is keep, the dead letters.
 
-On Redis these jobs would still be pending, so a client that trims below the oldest
-pending entry does not mean to remove them. A redriven one is kept until it is finished.
+Without its entry, a dead letter can be neither read nor redriven. A redriven one is
+kept until it is finished.
 
 The trim ends where it would if nothing had ever been spared, and removes all other
 entries below that point. The next trim continues above ``Stream.spared_until``. Below
@@ -17,15 +17,18 @@ from itertools import accumulate, takewhile
 from operator import attrgetter
 from typing import Any
 
+from felixresp.config import Settings
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.dlq.dead_letters import ids_of
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.stats.trim_losses import TrimLosses, trim_below
+from felixresp.engine.groups.stats.trim_losses import losses_in, trim_below
 from felixresp.engine.ids import EntryID
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.streams.cache import require_resident
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.releases import Releases, Spared
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import LIMITS
 from felixresp.engine.streams.trimming import (
     Trim,
     count_spared,
@@ -44,6 +47,15 @@ _last, _live = attrgetter("last"), attrgetter("live")
 AtOnce = Callable[[Callable[[], Any]], Any]
 
 
+def keeps_dead_letters(stream: Stream, server: Settings) -> bool:
+    """Whether the user has chosen no retention that decides what a trim removes."""
+    own = stream.settings
+    is_auto = own.retention == LIMITS and not own.explicit_limits
+    # A stream that 0.4.0 stored has AUTO even if it was created under
+    # ``stream-retention limits``, so check the server's setting too.
+    return is_auto and server.stream_retention != LIMITS
+
+
 def may_spare(stream: Stream) -> bool:
     """Whether a trim may have entries to spare. If not, a plain trim does the same."""
     return bool(stream.spared_until) or any(
@@ -52,15 +64,24 @@ def may_spare(stream: Stream) -> bool:
 
 
 class SparingTrim:
-    """One XTRIM that keeps dead letters. It reads only the stream nodes of which it
+    """One trim that keeps dead letters. It reads only the stream nodes of which it
     keeps a part."""
 
-    def __init__(self, stream: Stream, trim: Trim, at_once: AtOnce) -> None:
-        """Raises NotResident; run() does not."""
+    def __init__(
+        self, stream: Stream, trim: Trim, at_once: AtOnce, nodes_max: int
+    ) -> None:
+        """Raises NotResident; run() does not.
+
+        The trim reads at most ``nodes_max`` stream nodes, and leaves the rest to later
+        trims. But an exact trim always reaches its threshold.
+        """
         self._stream, self._at_once = stream, at_once
+        self._is_exact, self._nodes_left = not trim.whole, nodes_max
         self._groups = list(filter(_may_have_letters, stream.groups.values()))
         if missing := [group for group in self._groups if not group.resident]:
             raise NotResident(stream, (), missing)
+        for group in self._groups:
+            group.recently_used = True
 
         # The trim covers the IDs in [_start, _before), and removes at most _limit
         # entries.
@@ -70,8 +91,8 @@ class SparingTrim:
         self._limit = trim.limit if trim.whole and trim.limit else stream.length
         self._removed = 0
 
-    def run(self, now_ms: int) -> int:
-        """Trim, and return the number removed."""
+    def run(self, now_ms: int, command: str) -> int:
+        """Trim, and return the number removed. ``command`` is for the log."""
         stream, start, before = self._stream, self._start, self._before
         letters = self._letters(start, before)
         first = next(filter(self._has_entry, letters), before)
@@ -85,8 +106,8 @@ class SparingTrim:
 
         releases = stream.releases = stream.releases or Releases(stream)
         spared = releases.spared = releases.spared or Spared(stream)
-        self._remove_range(start, before, letters)
-        mark_spared_below(stream, before)
+        reached = self._remove_range(start, before, letters, is_exact=self._is_exact)
+        mark_spared_below(stream, before if self._nodes_left > 0 else reached)
         self._remove_released(spared, min(start, before))
         if spared.checked_until >= start:
             spared.checked_until = stream.spared_until + 1
@@ -95,7 +116,7 @@ class SparingTrim:
         spared.has_news |= first < before
         if spared.has_news and now_ms >= spared.quiet_until_ms:
             spared.has_news, spared.quiet_until_ms = False, now_ms + MINUTE_MS
-            self._log_spared()
+            self._log_spared(command)
         return self._removed
 
     def _letters(self, start: EntryID, before: EntryID) -> list[EntryID]:
@@ -107,7 +128,7 @@ class SparingTrim:
             if redriven := group.dead_letters.redriven:
                 pending = takewhile(before.__gt__, group.pending_from(start))
                 letters += [redriven[id_] for id_ in pending if id_ in redriven]
-            found.update([one.id for one in letters if one.cause == b"attempts"])
+            found.update(ids_of(letters))
         return sorted(found)
 
     def _has_entry(self, id_: EntryID) -> bool:
@@ -117,23 +138,34 @@ class SparingTrim:
         """Remove the entries that earlier trims spared, but that are no longer dead
         letters."""
         nodes = self._stream.nodes
-        while (start := spared.first_from(0)) < before and self._removed < self._limit:
+        while (start := spared.first_from(0)) < before and self._may_go_on():
             stop, at = before, bisect_left(nodes, start, key=_last)
             # If ``start`` is a single released entry, look only at its stream node.
             if start < spared.checked_until and at < len(nodes):
                 start, stop = nodes[at].first, min(nodes[at].last + 1, before)
+            elif self._nodes_left < len(nodes) - at:
+                # List no more dead letters than this trim can get to.
+                stop = min(nodes[at + self._nodes_left].first, before)
             reached = self._remove_range(start, stop, self._letters(start, stop))
             spared.check_off(reached - 1, 0)
 
+    def _may_go_on(self) -> bool:
+        return self._removed < self._limit and self._nodes_left > 0
+
     def _remove_range(
-        self, start: EntryID, before: EntryID, letters: Sequence[EntryID]
+        self,
+        start: EntryID,
+        before: EntryID,
+        letters: Sequence[EntryID],
+        *,
+        is_exact: bool = False,
     ) -> EntryID:
         """Remove the entries in [start, before) except ``letters``. Returns the ID at
-        which it stopped, which is below ``before`` if LIMIT was reached."""
-        groups = self._stream.groups.values()
-        losses = [TrimLosses(group, start, before) for group in groups]
-        while start < before and self._removed < self._limit:
+        which it stopped, which is below ``before`` if it has reached a limit."""
+        losses = losses_in(self._stream, start, before)
+        while start < before and (is_exact or self._may_go_on()):
             start = self._at_once(partial(self._remove_next, start, before, letters))
+            self._nodes_left -= 1
         for loss in losses:
             loss.log()
         return min(start, before)
@@ -161,9 +193,8 @@ class SparingTrim:
         # Do not read a node that has only dead letters, as most do after an outage.
         if high - low != node.count:
             if not node.resident:
-                require_resident(
-                    stream, [node.first, *letters[high : high + _READ_AHEAD]]
-                )
+                ahead = letters[high : high + _READ_AHEAD]
+                require_resident(stream, [node.first, *ahead])
             reached = self._thin_node(node, start, before, set(letters[low:high]))
 
         # Evict the node now: the cache does not shrink by itself during a command.
@@ -199,12 +230,12 @@ class SparingTrim:
         self._removed += removed
         return event
 
-    def _log_spared(self) -> None:
+    def _log_spared(self, command: str) -> None:
         stream = self._stream
         if count := self._at_once(partial(count_spared, stream)):
             noun = "letter" if count == 1 else "letters"
             stream.ledger.notices.append(
-                f"XTRIM has kept {count} dead {noun} in stream"
+                f"{command} has kept {count} dead {noun} in stream"
                 f" {repr(stream.key)[1:]}; XDLQ REDRIVE or XDLQ DISCARD them, or"
                 " let trims remove them with XCFGSET and RETENTION LIMITS"
             )

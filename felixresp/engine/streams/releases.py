@@ -109,7 +109,7 @@ class Releases:
 
 
 class Spared(Releases):
-    """Like Releases, but for XTRIM without a policy, which spares only dead letters.
+    """Like Releases, but for a trim without a policy, which spares only dead letters.
 
     Each entry below ``checked_until`` was a dead letter to keep when it was checked.
     ``ids`` has those of them that have been released since.
@@ -119,6 +119,6 @@ class Spared(Releases):
 
     def __init__(self, stream: Stream) -> None:
         super().__init__(stream)
-        # XTRIM has kept more dead letters since it last logged that.
+        # Trims have kept more dead letters since the log last said so.
         self.has_news = False
         self.quiet_until_ms = 0

@@ -9,7 +9,7 @@ from felixresp.config import FIELD_NAME_BYTES_MAX, RETENTIONS, Settings
 from felixresp.engine.changes import COUNT_MAX
 from felixresp.job_format import OUTBOX_MS
 
-# The retention if none was chosen. It is LIMITS, except that XTRIM keeps dead letters.
+# The retention if none was chosen. It is LIMITS, except that trims keep dead letters.
 AUTO: Final = "auto"
 LIMITS: Final = RETENTIONS[0]
 QUEUE: Final = RETENTIONS[2]

@@ -1,4 +1,4 @@
-"""XTRIM without a policy spares the dead letters that ran out of attempts."""
+"""A trim without a policy, by XTRIM or XADD, spares dead letters."""
 
 from __future__ import annotations
 
@@ -50,7 +50,13 @@ def stored(tmp_path):
         ("MULTI; XTRIM s MAXLEN 0; EXEC", [2, 8]),
         ("""EVAL "redis.call('XTRIM', 's', 'MAXLEN', 0)" 0""", [2, 8]),
         ("XTRIM s MAXLEN 3; XTRIM s MAXLEN 2 ACKED", [2, 8, 11, 12]),
-        ("XTRIM s MAXLEN 1; XADD s MAXLEN 2 13 f v", [12, 13]),
+        ("XTRIM s MAXLEN 1; XADD s MAXLEN 2 13 f v", [2, 8, 12, 13]),
+        ("XADD s MAXLEN 1 13 f v", [2, 8, 13]),
+        ("XADD s MAXLEN ~ 1 13 f v", [2, 8, 13]),
+        ("XADD s MINID 12 13 f v", [2, 8, 12, 13]),
+        ("XADD s MAXLEN 1 KEEPREF 13 f v", [13]),
+        ("XTRIM s MAXLEN 1; XCFGSET s RETENTION LIMITS; XADD s MAXLEN 1 13 f v", [13]),
+        ("XTRIM s MAXLEN 1; XDLQ DISCARD s g 2-0; XADD s MAXLEN 1 13 f v", [8, 13]),
         ("XTRIM s MAXLEN 1; XDEL s 2", [8, 12]),
         ("XTRIM s MAXLEN 1 KEEPREF", [12]),
         ("XTRIM s MAXLEN 1 DELREF", [12]),
@@ -70,7 +76,7 @@ def test_what_stays(driver, lines, left):
     assert kept(driver) == left
 
 
-def test_a_redriven_job_stays_until_it_is_acknowledged_or_rejected(driver):
+def test_a_redriven_job_stays_until_it_is_acknowledged(driver):
     fill(driver)
     driver.script("XTRIM s MINID 5\nXDLQ REDRIVE s g ALL\nXTRIM s MAXLEN 0")
     driver.script("XREADGROUP GROUP g c STREAMS s >\nXTRIM s MAXLEN 0")
@@ -78,7 +84,52 @@ def test_a_redriven_job_stays_until_it_is_acknowledged_or_rejected(driver):
 
     driver.script("XACK s g 2-0\nXNACK s g FATAL IDS 1 8-0")
 
-    assert driver.show("XTRIM s MAXLEN 0") == 2
+    assert (driver.show("XTRIM s MAXLEN 0"), kept(driver)) == (1, [8])
+
+
+@pytest.mark.parametrize("trim", ["XTRIM s MAXLEN 1", "XADD s MAXLEN 1 2 f v"])
+@pytest.mark.parametrize(("mode", "is_kept"), [("lease", True), ("redis", False)])
+def test_a_rejected_job_is_kept_except_in_mode_redis(driver, trim, mode, is_kept):
+    driver.script(f"""
+        XGROUP CREATE s g 0 MKSTREAM
+        XGROUP CONFIG SET s g mode {mode}
+        XADD s 0-1 f v
+        XREADGROUP GROUP g c STREAMS s >
+        XNACK s g FATAL IDS 1 0-1
+        XADD s 1 f v
+        {trim}
+    """)
+
+    assert bool(driver.show("XRANGE s 0-1 0-1")) is is_kept
+
+
+@pytest.mark.parametrize("dead", [range(1, 3001), range(1, 3001, 3)], ids=str)
+def test_old_letters_cause_no_more_trims_by_xadd(driver, monkeypatch, dead):
+    fill(driver, 3000, dead)
+    driver.script("XTRIM s MAXLEN 0")
+    runs, run = [], SparingTrim.run
+    monkeypatch.setattr(SparingTrim, "run", lambda *args: runs.append(run(*args)))
+
+    for _ in range(300):
+        driver.script("XADD s MAXLEN ~ 30 * f v")
+
+    assert runs == [3] * 90
+    assert driver.show("XLEN s") == len(dead) + 30
+
+
+@pytest.mark.parametrize("before", ["", "XTRIM s MAXLEN 0\nCOPY s t\nRENAME t s"])
+def test_one_xadd_reads_a_bounded_part_of_the_stream(driver, before):
+    """It meets the letters for the first time, or again, as after a start."""
+    fill(driver, 3000, dead=range(1, 3001, 3))
+    driver.script(f"{before}\nXDLQ DISCARD s g 2998-0")
+
+    for _ in range(60):
+        driver.chill(b"s")
+        driver.server.loaded.clear()
+        driver.script("XADD s MAXLEN ~ 3 * f v")
+        assert sum(len(missing.nodes) for missing in driver.server.loaded) < 300
+
+    assert driver.show("XLEN s") == 999 + 3
 
 
 def test_the_log_tells_of_newly_spared_letters_once_a_minute(driver):
@@ -219,12 +270,11 @@ def random_work(chance, driver):
         driver.script(f"XDLQ {verb} s {name} {id_ >> 64}-0")
 
 
-def out_of_attempts(driver):
+def dead_letters(driver):
     return {
-        letter.id >> 64
+        id_ >> 64
         for group in driver.keyspace.stream(0, b"s").groups.values()
-        for letter in (group.dead_letters.listed | group.dead_letters.redriven).values()
-        if letter.cause == b"attempts"
+        for id_ in group.dead_letters.listed | group.dead_letters.redriven
     }
 
 
@@ -238,9 +288,11 @@ def test_no_trim_removes_an_entry_that_stays_without_sparing(driver, seed):
         "XGROUP CREATE s h 0\nXGROUP CONFIG SET s h max-attempts 1 key-field f"
     )
     for top in range(1, 150):
-        trim = random_trim(chance, top) if chance.random() < 0.03 else ""
+        trim = random_trim(chance, top) if chance.random() < 0.3 else ""
+        needed = dead_letters(driver) & set(kept(driver))
         for one in (driver, plain):
             one.script(f"XADD s {trim} {top} f {top % 3}")
+        assert needed <= set(kept(driver))
         random_work(chance, driver)
         if chance.random() < 0.02:
             driver.script("COPY s t\nRENAME t s")
@@ -256,9 +308,9 @@ def test_no_trim_removes_an_entry_that_stays_without_sparing(driver, seed):
             assert not removed or any(change.MUST_WAIT for change in driver.changes)
             gone = before - set(kept(driver))
             assert len(gone) == removed
-            assert not gone & out_of_attempts(driver)
+            assert not gone & dead_letters(driver)
             assert removed <= (int(trim.partition("LIMIT")[2] or 0) or removed)
         assert set(kept(driver)) >= set(kept(plain)), (top, trim)
 
     driver.script("XTRIM s MAXLEN 0")
-    assert set(kept(driver)) <= out_of_attempts(driver)
+    assert set(kept(driver)) <= dead_letters(driver)

@@ -48,8 +48,7 @@ def trimmed(
 
 
 def _is_spared(model: Model, id_: int) -> bool:
-    letters = (g.dead.get(id_) or g.redriven.get(id_) for g in model.groups.values())
-    return any(letter and letter.cause == b"attempts" for letter in letters)
+    return any(id_ in g.dead or id_ in g.redriven for g in model.groups.values())
 
 
 def _needs(group: Group, id_: int) -> bool:

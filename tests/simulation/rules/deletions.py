@@ -99,6 +99,22 @@ class DeletionRules(SettleRules):
     def trim_without_policy(self, length: int | None, back: int) -> None:
         self.trim_by_policy(length, back, False, 0, b"")
 
+    @rule(length=st.integers(0, 9), whole=st.booleans())
+    def trim_of_xadd(self, length: int, whole: bool) -> None:
+        """It removes only what XTRIM would, and may leave some of that for later."""
+        wanted = model_deletions.trimmed(self.model, length, 0, b"")
+        passed_id = self.stream.spared_until
+        trimming = Trimming(Trim(length, 0, whole, 0), b"")
+
+        self.run(lambda: trimming.apply_xadd(self._context(), self.stream))
+
+        left = self.run(lambda: references.present(self.stream, [*self.model.entries]))
+        gone = self.model.entries.keys() - set(left)
+        require(Promise.NEEDED_KEPT, gone <= set(wanted), gone)
+        due = set() if whole else {id_ for id_ in wanted if id_ > passed_id}
+        require(Promise.SAME_STREAM, due <= gone, due - gone)
+        self.model.delete(gone)
+
     def _ack_and_delete(
         self, name: bytes, marks: Sequence[Mark], policy: bytes
     ) -> None:

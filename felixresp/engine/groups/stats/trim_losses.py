@@ -70,6 +70,12 @@ class TrimLosses:
             _count_lost(group, lost)
 
 
+def losses_in(stream: Stream, start: EntryID, before: EntryID) -> list[TrimLosses]:
+    """Watch the groups that may lose jobs in a trim of the IDs in [start, before)."""
+    groups = [group for group in stream.groups.values() if _may_need(group, before - 1)]
+    return [TrimLosses(group, start, before) for group in groups]
+
+
 def trim_below(stream: Stream, before: EntryID) -> int:
     """Like ``Stream.trim_below``, and log what groups lose. Raises NotResident."""
     last = before - 1
@@ -80,8 +86,7 @@ def trim_below(stream: Stream, before: EntryID) -> int:
         return stream.trim_below(before)
 
     start = stream.padded_nodes[stream.padding].first if stream.length else before
-    groups = [group for group in stream.groups.values() if _may_need(group, last)]
-    losses = [TrimLosses(group, start, before) for group in groups]
+    losses = losses_in(stream, start, before)
 
     deleted = stream.trim_below(before)
     for one in losses:
