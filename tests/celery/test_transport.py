@@ -219,9 +219,9 @@ def test_a_requeued_task_is_redelivered(shop):
 @pytest.mark.parametrize(
     ("own", "rule"),
     [
-        ({}, "discard-old"),
-        ({"follow-max-ms": 1000}, "discard-old"),
-        ({"max-in-flight": 10}, "discard-old"),
+        ({}, "keep"),
+        ({"follow-max-ms": 1000}, "keep"),
+        ({"max-in-flight": 10}, "keep"),
         ({"max-dead-letters": 10}, "block"),
         ({"dead-letters-full": "keep"}, "keep"),
     ],

@@ -18,17 +18,15 @@ DISCARD_OLD: Final = "discard-old"
 
 _WORKERS: Final = GROUP.encode()
 # How to recognise a task queue: the group's name, and settings that its library stores.
-# The third item is the default of dead-letters-full for such a group.
 _TASK_QUEUES: Final = (
     (
         _WORKERS,
         {"key-field": "key", "priority-field": "priority", "max-attempts": "0"},
-        KEEP,
     ),
-    (b"taskiq", {"claims-follow": "connection"}, KEEP),
+    (b"taskiq", {"claims-follow": "connection"}),
     # Celery's queues have two rows, because an application may override the settings of
     # either.
-    (_WORKERS, {"follow-max-ms": str(CELERY_FOLLOW_MAX_MS)}, DISCARD_OLD),
+    (_WORKERS, {"follow-max-ms": str(CELERY_FOLLOW_MAX_MS)}),
     (
         _WORKERS,
         {
@@ -36,7 +34,6 @@ _TASK_QUEUES: Final = (
             "priority-field": "priority",
             "max-in-flight": str(CELERY_IN_FLIGHT_MAX),
         },
-        DISCARD_OLD,
     ),
 )
 
@@ -57,7 +54,7 @@ def with_default_rule(
     if own.get("max-dead-letters", limit) != limit:
         return own
 
-    for group_name, typical_settings, rule in _TASK_QUEUES:
+    for group_name, typical_settings in _TASK_QUEUES:
         if name == group_name and typical_settings.items() <= own.items():
-            return {**own, RULE: rule}
+            return {**own, RULE: KEEP}
     return own
