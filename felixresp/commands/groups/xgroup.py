@@ -48,6 +48,11 @@ from felixresp.engine.groups.lanes.reports import (
     last_delivered,
     shown_cursor,
 )
+from felixresp.engine.groups.replays import (
+    first_pending_until,
+    first_waiting_until,
+    is_replay,
+)
 from felixresp.engine.groups.stats.joint_deaths import (
     NO_JOINT_DEATH,
     advised_backoff,
@@ -70,6 +75,11 @@ _SEEK_OUTSIDE = (
     b"ERR The ID is outside the stream: it must be at least just below the oldest "
     b"entry and at most the last ID"
 )
+_REPLAY_DROPS_JOBS = (
+    b"ERR This replay would drop older jobs that are unfinished. Seek further back,"
+    b" to before %b"
+)
+_OR_SETID = b", or use XGROUP SETID, which keeps pending jobs"
 
 
 def create(ctx: Context, args: Args) -> Reply:
@@ -179,7 +189,10 @@ def seek(ctx: Context, args: Args) -> Reply:
     if args:
         raise CommandError(SYNTAX)
 
-    is_rewind = head < group.head
+    is_rewind = group.mode.leases and is_replay(group, head)
+    if is_rewind:
+        _refuse_to_drop_jobs(group, head)
+
     try:
         admin.seek(group, head, ctx.now_ms)
     except WrongMode:
@@ -187,6 +200,17 @@ def seek(ctx: Context, args: Args) -> Reply:
     if is_rewind:
         log_action(ctx, "rewound", key, name)
     return OK
+
+
+def _refuse_to_drop_jobs(group: Group, head: EntryID) -> None:
+    """Raise CommandError if jobs up to ``head`` are unfinished."""
+    pending_id = first_pending_until(group, head)
+    # XGROUP SETID is no way out for jobs in the look-ahead: it skips them too.
+    if waiting_id := first_waiting_until(group, head):
+        oldest_id = min(waiting_id, pending_id or waiting_id)
+        raise CommandError(_REPLAY_DROPS_JOBS % format_id(oldest_id))
+    if pending_id:
+        raise CommandError(_REPLAY_DROPS_JOBS % format_id(pending_id) + _OR_SETID)
 
 
 def pause(ctx: Context, args: Args) -> Reply:

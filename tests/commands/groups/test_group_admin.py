@@ -59,6 +59,9 @@ def described(driver: Driver) -> dict[str, Any]:
 def test_a_seek_moves_the_group_and_voids_its_claims(
     pending: Driver, position: str, ids: list[str]
 ) -> None:
+    if 1 < len(ids) < 4:  # Older jobs would be dropped; see test_replays.py.
+        pending.script("XACK s g 1-1 2-1")
+
     assert pending.show(f"XGROUP SEEK s g {position}") == "OK"
     assert [type(change) for change in pending.changes] == [Sought]
     assert pending.show("XPENDING s g")[0] == 0

@@ -125,13 +125,13 @@ def test_a_deleted_entry_is_gone_but_one_in_flight_keeps_its_key() -> None:
 
 
 @pytest.mark.parametrize(
-    ("move", "expected"), [("SEEK s g 1", [2, 3]), ("SETID s g 2", [4])]
+    ("acked", "move", "expected"), [(1, "SEEK s g 1", [2, 3]), (4, "SETID s g 2", [4])]
 )
-def test_a_move_fills_the_lanes_again(move, expected) -> None:
+def test_a_move_fills_the_lanes_again(acked, move, expected) -> None:
     jobs = Jobs("key-field k")
     jobs.add(*"aabca")
     assert jobs.poll() == [1, 3, 4]
-    jobs.ack(4)
+    jobs.ack(acked)
     jobs.script(f"XGROUP {move}")
 
     assert jobs.poll(2) == expected

@@ -59,7 +59,7 @@ def test_each_key_has_its_own_rate_which_outlives_a_seek() -> None:
     jobs = Jobs("key-field k key-max-in-flight 0 key-rate '2 1000'")
     jobs.add(*"aaab", "", "", "")
     assert jobs.poll() == [1, 4, 5, 2, 6, 7]
-    jobs.script("XGROUP SEEK s g 2")
+    jobs.script("XACK s g 1 2\n XGROUP SEEK s g 2")
 
     assert jobs.poll() == [4, 5, 6, 7]
     assert jobs.poll() == []

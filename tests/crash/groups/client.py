@@ -14,7 +14,7 @@ from tests.crash.groups.facts import Fact, History
 from tests.crash.groups.operations import Request
 from tests.support.wire import Lost, Refused, Wire
 
-_SEEK_OUTSIDE = "The ID is outside the stream"
+_SEEK_REFUSALS = "The ID is outside the stream", "This replay would drop"
 _NOT_THERE = ("NOGROUP", "BUSYGROUP")
 
 
@@ -70,7 +70,7 @@ class Client:
             self._note(ask, "refused")
             text = str(error)
             if not (
-                text.startswith(_SEEK_OUTSIDE)
+                text.startswith(_SEEK_REFUSALS)
                 or (may_not_be_there and text.startswith(_NOT_THERE))
             ):
                 self.history.errors.append(f"{ask.words}: {text}")

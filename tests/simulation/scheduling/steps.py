@@ -433,7 +433,14 @@ def move_group(world: World) -> None:
     name, group = _group(world)
     for place in _some(world, set(group.entries))[:1]:
         command = world.random.choice(["SEEK", "SETID"])
-        world.call("XGROUP", command, KEY, name, *_ids([place]))
+        reply = world.call("XGROUP", command, KEY, name, *_ids([place]))
+        if "would drop older jobs" in str(reply):
+            pending = {i for i, item in group.pending.items() if not item.redriven}
+            unfinished = (pending | group.new) & group.entries.keys()
+            require(
+                Promise.SAME_REPLY, min(unfinished, default=place + 1) <= place, reply
+            )
+            return
         if command == "SEEK":
             kept = {i: item for i, item in group.pending.items() if item.redriven}
             group.pending = {
