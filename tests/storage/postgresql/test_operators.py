@@ -336,3 +336,24 @@ def test_a_standby_that_is_asked_to_stop_leaves_with_status_0(
 
     assert standby.process.wait(WAIT_S) == 0
     assert query(database, "select count(*) from felixresp.node") == [(1,)]
+
+
+def test_a_stop_sends_its_last_frame_for_the_standby_to_follow(
+    database: str, start: Start
+) -> None:
+    """An ack has moved the other job's deadline, which only a stop journals."""
+    primary, standby = start(database), start(database)
+    with Wire(primary.port) as wire:
+        wire.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+        first, second = (wire.call("XADD", "s", "*", "n", n) for n in "12")
+        wire.call("XREADGROUP", "GROUP", "g", "a", "STREAMS", "s", ">")
+        until(lambda: wire.call("XPENDING", "s", "g", "IDLE", 50, "-", "+", 1))
+        wire.call("XACK", "s", "g", first)
+        until(lambda: query(database, "select count(*) from felixresp.node") == [(2,)])
+        ((acked_seq,),) = query(database, "select seq from felixresp.partition")
+        with stopped(standby.pid):
+            assert primary.terminate() == 0
+            frames = query(database, "select seq from felixresp.frame")
+
+    assert (acked_seq + 1,) in frames
+    assert second in until(lambda: call(standby, "XPENDING", "s", "g"))
