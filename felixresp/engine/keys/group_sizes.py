@@ -90,6 +90,8 @@ class GroupSize:
             ID_BYTES + SLOT_BYTES
         )
         size += len(group.passed_over.masks) * _MASK_BYTES
+        if group.key_rules is not None:
+            size += group.key_rules.held_bytes()
         if group.earlier_holders is not None:
             size += len(group.earlier_holders.holders) * _HOLDERS_BYTES
 

@@ -250,6 +250,30 @@ def test_many_paused_keys_expire_in_small_steps():
     assert (jobs.describe()["expired"], jobs.describe()["keys"]) == (2001, 0)
 
 
+@pytest.mark.parametrize("is_polled", [False, True])
+def test_pauses_that_are_due_together_end_in_steps_and_free_their_memory(is_polled):
+    jobs = Jobs("key-field k")
+    empty_bytes = jobs.keyspace.data_bytes
+    for number in range(3500):
+        jobs.script(f"XGROUP PAUSEKEY s g {number} FOR 1000")
+    jobs.add("3499")
+    assert jobs.keyspace.data_bytes > empty_bytes + 3500 * 400
+    assert not (is_polled and jobs.poll())
+    jobs.wait(10)
+
+    jobs.now_ms += 1000
+    if is_polled:
+        jobs.keyspace.run_due_timers(jobs.now_ms)
+    else:
+        jobs.describe()
+    assert 0 < jobs.group.key_rules.count < 3500
+
+    assert jobs.wait() or not is_polled
+    assert jobs.group.key_rules.count == 0
+    assert jobs.keyspace.data_bytes < empty_bytes + 20_000
+    assert jobs.poll() == [1]
+
+
 def test_a_large_trim_of_paused_jobs_rebuilds_the_lanes():
     jobs = many_paused("key-field k")
 

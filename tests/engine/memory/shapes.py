@@ -122,6 +122,8 @@ SHAPES = {
     ),
     "claims in lanes": Shape(1000, ADD + READ, LANES),
     "entries in lanes": Shape(1500, ADD, LANES),
+    "paused keys": Shape(2500, "XGROUP PAUSEKEY s g key# FOR 9999999", LANES),
+    "limited keys": Shape(500, "XGROUP LIMITKEY s g <500># INFLIGHT 2", LANES),
     "scheduled entries": Shape(
         3000,
         "XADD s * due +9999999",

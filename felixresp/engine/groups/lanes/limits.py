@@ -381,8 +381,7 @@ class DeliveryLimits:
         from the rates' windows. Either can open lanes."""
         self.now_ms = max(self.now_ms, now_ms)
         if self._resume_ms() <= now_ms:
-            wall_ms = now_ms + self.group.ledger.wall_ahead_ms
-            self.follow_rules(self.rules.end_pauses(wall_ms))
+            self._end_pauses(now_ms)
 
         if self.rate.count:
             self.rate.tick(now_ms)
@@ -396,6 +395,20 @@ class DeliveryLimits:
             key = key_rate.slide_next(now_ms)
             if lanes is not None and (lane := lanes.by_key.get(key)) is not None:
                 lanes.place(lane)
+
+    def _end_pauses(self, now_ms: int) -> None:
+        """End some of the pauses that are due, and leave the rest to the timer."""
+        ledger = self.group.ledger
+        self.follow_rules(self.rules.end_pauses(now_ms + ledger.wall_ahead_ms))
+        if self.has_due_pauses():
+            self.group.set_timer_at(now_ms)
+
+        # No change is recorded, so ask for the recount of the memory here.
+        ledger.resized[self.group] = None
+
+    def has_due_pauses(self) -> bool:
+        """Whether the last tick() has left pauses whose time is up."""
+        return self._resume_ms() <= self.now_ms
 
     def _resume_ms(self) -> int:
         """When the next timed pause ends."""
@@ -500,6 +513,8 @@ class DeliveryLimits:
                 due_ms = min(due_ms, self.rate.next_ms)
             if not self.breaker.capacity(self.now_ms):
                 due_ms = min(due_ms, self.breaker.probe_ms)
+        if self.has_due_pauses():
+            due_ms = self.now_ms
 
         if self.has_work():
             delay_ms = 0 if is_urgent else _LOOKAHEAD_DELAY_MS

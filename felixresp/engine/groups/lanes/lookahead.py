@@ -45,7 +45,7 @@ def run_due(group: Group, now_ms: int) -> bool:
         not limits.is_blocked() or limits.waits_for_memory()
     ):
         group.ready()
-    return has_work
+    return has_work or limits.has_due_pauses()
 
 
 def read_ahead(limits: DeliveryLimits) -> Lanes:
