@@ -61,14 +61,14 @@ class EngineAndModel(RuleBasedStateMachine):
 
     def setup(self, settings: Settings, server: dict[str, int | str]) -> None:
         self.settings = settings
-        self.random64 = count(1).__next__
+        self.dice = count(7919, 7919)
         self.now = 1000
         self.last_client = WAITER
         self.clients = [self.next_client() for _ in USERS]
         self.written, self.lazy = [], []
         self.payloads, self.replies, self.receipts = {}, [], []
         self.waiting = self.woken = False
-        self.model = naive.Model(server)
+        self.model = naive.Model({**server, "dice": next(self.dice)})
         self.open()
         self.create_stream()
         self.note()
@@ -142,6 +142,10 @@ class EngineAndModel(RuleBasedStateMachine):
     def new_keyspace(self) -> Keyspace:
         return Keyspace(self.settings, self.random64)
 
+    def random64(self) -> int:
+        """The model needs the same number, so only a poll for receipts changes it."""
+        return int(self.model.server["dice"])
+
     def open(self) -> None:
         self.keyspace = self.new_keyspace()
 
@@ -185,6 +189,8 @@ class EngineAndModel(RuleBasedStateMachine):
         return members.member_named(self.group(name), *who)
 
     def poll(self, name: bytes, ask: Ask, *, lost: bool = False) -> list[int]:
+        if ask.receipts:
+            self.model.server["dice"] = next(self.dice)
         if ask.claim_ms is not None:
             claim_ms, group = ask.claim_ms, self.group(name)
             self.run(lambda: self.member(name, ask))

@@ -231,8 +231,30 @@ MUTANTS = (
         [
             Edit(
                 "groups/consumers/history.py",
-                "charge or isolation.has_jobs or plan.dead",
-                "charge",
+                "charges_restart and is_first and",
+                "charges_restart and",
+            )
+        ],
+    ),
+    Mutant(
+        "a repeated read costs every entry an attempt",
+        [Edit("groups/consumers/history.py", "if is_first and not (", "if not (")],
+    ),
+    Mutant(
+        "a heartbeat costs an attempt",
+        [Edit("groups/xclaim.py", " and not options.is_heartbeat", "")],
+    ),
+    Mutant(
+        "a lone job gets a random delay",
+        [Edit("groups/dlq/isolation.py", " or consumer.pending < 2", "")],
+    ),
+    Mutant(
+        "a trim removes rejected dead letters",
+        [
+            Edit(
+                "groups/sparing.py",
+                "ids_of(letters)",
+                '[one.id for one in letters if one.cause == b"attempts"]',
             )
         ],
     ),

@@ -129,10 +129,13 @@ def test_dying_workers_meet_poison_isolation(read: str, isolates: str) -> None:
         machine.crash_loop(GROUPS[1], 0, b"bob", 4, [(50, "history")] * 7)
         ends = [(PERIOD_MS, mode) for mode in (b"", b"FAIL", b"SILENT", b"")]
         machine.batch_fails(GROUPS[0], 1, b"bob", 3, "new", ends)
+        machine.refetch_loop(GROUPS[1], 1, b"alice", 3, "history", [99] * 5)
+        machine.refetch_loop(GROUPS[1], 1, b"alice", 3, "xclaim", [99] * 5)
         machine.both_tell_the_same()
         seen = set(machine.seen())
     finally:
         machine.teardown()
 
     rules = {"single reply", "waited out the period", "restart charged"}
+    rules |= {"random delay", "refetch charged"}
     assert seen & rules == (rules if isolates == "yes" else set())

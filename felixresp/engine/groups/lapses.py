@@ -34,6 +34,7 @@ from felixresp.engine.groups.dlq.dead_letters import (
     finish_deleted_and_dead,
     letters_for,
 )
+from felixresp.engine.groups.dlq.isolation import random_delay_ms
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.duplicates import watch_expiries
 from felixresp.engine.groups.stats.task_runs import note_lost
@@ -257,7 +258,23 @@ def _apply_expiry(group: Group, plan: _ExpiryPlan, now_ms: int) -> None:
         }
         group.record(HandedBack(group, redeliver_at_ms, {}, now_ms, plan.outcome, b""))
     else:
-        group.record(Lapsed(group, tuple(plan.to_redeliver), now_ms, plan.outcome))
+        _redeliver_without_backoff(group, plan, now_ms)
+
+
+def _redeliver_without_backoff(group: Group, plan: _ExpiryPlan, now_ms: int) -> None:
+    """Redeliver the entries at once, except those that may be a poison job's batch."""
+    redeliver_at_ms: dict[EntryID, int] = {}
+    at_once: list[EntryID] = []
+    for id_ in plan.to_redeliver:
+        if plan.is_failure and (delay := random_delay_ms(group, id_)):
+            redeliver_at_ms[id_] = now_ms + delay
+        else:
+            at_once.append(id_)
+
+    if redeliver_at_ms:
+        group.record(HandedBack(group, redeliver_at_ms, {}, now_ms, plan.outcome, b""))
+    if at_once:
+        group.record(Lapsed(group, tuple(at_once), now_ms, plan.outcome))
 
 
 def _tell_circuit_breaker(

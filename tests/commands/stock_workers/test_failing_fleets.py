@@ -25,25 +25,17 @@ def fetches_by_heartbeat(case):
     return case.has("justid", "xclaim=0")
 
 
-def fetches_own_jobs(case):
-    if case.has("xclaim=10", "zero-paged,shared", "reconnects"):
-        return True
-    return case.has("zero-always") and case.fault in ("skip", "abort")
-
-
 def poison_must_die(case):
-    return not (
-        case.fault == "hang" or fetches_by_heartbeat(case) or fetches_own_jobs(case)
-    )
+    return not (case.fault == "hang" or fetches_by_heartbeat(case))
 
 
 def others_must_finish(case):
     if case.batch == 1 or case.fault == "skip":
         return True
-    # The single replies end before the restart, and the rest outlast XPOLL's deadline.
-    if case == Case("xpoll", "backoff", 100, "each", 1):
+    if case.has("autoclaim", "xclaim"):
         return False
-    return case.style != "slots" and not case.has("autoclaim", "xclaim")
+    # Only claims that expire get random delays, and chance can put two jobs together.
+    return case.style != "slots" or case.habits in ("new", "new,random", "new,shared")
 
 
 def check(case):
@@ -57,7 +49,9 @@ def check(case):
         assert not (others_must_finish(case) and outcome.buried), case
     if not outcome.is_right:
         assert fetches_by_heartbeat(case) or not outcome.is_called_healthy, case
-        assert not play(case, OFF).is_right, f"isolation harms {case}"
+        # Repeated reads through an outage use up the attempts of one job.
+        if not (case.fault == "outage" and case.has("zero-always")):
+            assert not play(case, OFF).is_right, f"isolation harms {case}"
 
 
 @pytest.mark.parametrize("case", random.Random(SEED).sample(CASES, rounds(40)), ids=str)
@@ -85,9 +79,16 @@ def test_without_isolation_a_batch_dies_and_a_crash_loop_never_ends():
     assert play(loop, OFF).poison_lives
 
 
-def test_the_advised_backoff_saves_jobs_of_a_worker_that_reads_on():
+def test_a_worker_that_reads_on_loses_only_the_poison_job():
     case = Case("new,random", "kill", 10, "slots", 1)
-    fleet = FailingFleet(case)
+
+    assert play(case).is_right
+    assert play(case, OFF).buried == 9
+
+
+def test_the_advised_backoff_saves_jobs_that_a_fixed_one_keeps_together():
+    case = Case("new,random", "kill", 10, "slots", 1)
+    fleet = FailingFleet(case, "lapse-backoff 'fixed 1000'")
     assert fleet.play().buried == 9
 
     advised = fleet.row().advised_backoff

@@ -1,12 +1,12 @@
-"""The model's poison isolation: last attempts go alone, and restarts cost attempts."""
+"""The model's poison isolation: last attempts go alone, and restarts and repeated
+fetches cost attempts."""
 
 from __future__ import annotations
 
 from tests.simulation.model.state import Group
-from tests.simulation.model.words import CLAIMED, OWED, Ask, Pending
+from tests.simulation.model.words import CLAIMED, NACKED, OWED, Ask, Pending
 
 PERIOD_MS = 120  # replies are single for at least so long: test_machine.py sees to it
-NACKED = b"fail", b"fatal", b"suspend"
 
 
 class Reply:
@@ -88,3 +88,21 @@ def counts_restart(group: Group, ask: Ask) -> bool:
         return False
     since_ms = ask.now_ms - group.charged_ms.get(ask.member, 0)
     return since_ms >= min(group.visibility_ms, 30_000)
+
+
+def counts_refetch(group: Group, item: Pending, now_ms: int) -> bool:
+    """The first fetch of a worker's own job in each later timeout costs an attempt."""
+    follows_timer = group.setting("claims-follow") == "timer"
+    applies = group.isolates and group.number("max-attempts") and follows_timer
+    return bool(applies) and _is_new_timeout(group, item, now_ms)
+
+
+def note_refetch(group: Group, item: Pending, now_ms: int) -> None:
+    if group.leases and _is_new_timeout(group, item, now_ms):
+        item.refetched_ms = now_ms
+
+
+def _is_new_timeout(group: Group, item: Pending, now_ms: int) -> bool:
+    timeout_ms = max(group.visibility_ms, group.learned_ms)
+    starts = range(item.began_ms + timeout_ms, now_ms + 1, timeout_ms)
+    return any(start_ms > item.refetched_ms for start_ms in starts)

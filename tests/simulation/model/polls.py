@@ -6,9 +6,11 @@ from collections.abc import Iterator
 
 from tests.simulation.model.poison import (
     Reply,
+    counts_refetch,
     counts_restart,
     left_out,
     may_have_killed,
+    note_refetch,
 )
 from tests.simulation.model.state import Group
 from tests.simulation.model.words import (
@@ -180,6 +182,7 @@ def history(group: Group, ask: Ask, after: int) -> list[tuple[int, bytes | None]
     room = group.room_in_flight
     room *= not group.holds_back
     reply, restarted = Reply(group, ask), counts_restart(group, ask)
+    is_first = True
     for id_ in _history_of(group, ask, after):
         item = group.pending[id_]
         expired = item.state == OWED
@@ -197,12 +200,18 @@ def history(group: Group, ask: Ask, after: int) -> list[tuple[int, bytes | None]
         if restarted and item.inherited and killed and not costs:
             group.met.add("restart charged")
             costs = True
-        restarted = False  # only the first entry pays for that
+        is_refetch = is_first and not (costs or (item.inherited and killed))
+        if is_refetch := is_refetch and counts_refetch(group, item, ask.now_ms):
+            group.met.add("refetch charged")
+            costs = True
+        restarted = is_first = False  # only the first entry pays for those
         if costs and group.spent(id_):
             group.bury(id_, ask.now_ms, b"takeover")
             group.charged_ms[ask.member] = ask.now_ms
             continue
-        if not (expired or (costs and killed)):  # the same run of the job goes on
+        if not (
+            expired or is_refetch or (costs and killed)
+        ):  # the same run of the job goes on
             reply.ids.append(id_)
         elif not reply.offer(id_):
             break
@@ -237,6 +246,7 @@ def _read_again(group: Group, ask: Ask, id_: int, costs: bool) -> tuple[int, boo
     item.member, item.charged = ask.member, item.charged or costs
     item.inherited = item.outlived = False
     group.beat(item, ask.now_ms, ask.now_ms)
+    note_refetch(group, item, ask.now_ms)
     return item.handout, costs
 
 
@@ -259,7 +269,7 @@ def claim(group: Group, ask: Ask, ids: list[int]) -> list[int]:
     again: dict[tuple[int, bool], int] = {}
     group.next_handout()
     taken_together = group.handouts
-    taken = []
+    taken, is_first = [], True
     for id_ in dict.fromkeys(ids):
         item = group.pending.get(id_)
         own = id_ in group.held(ask.member)
@@ -277,7 +287,10 @@ def claim(group: Group, ask: Ask, ids: list[int]) -> list[int]:
             item.deliveries = 1  # Redis counts being forced as one
         elif not _may_take(group, id_, ask):
             continue
-        free = ask.just_id or own
+        is_refetch = own and is_first and ask.min_idle_ms and not ask.just_id
+        pays = is_refetch and counts_refetch(group, item, ask.now_ms)
+        free = (ask.just_id or own) and not pays
+        is_first = False
         if not free and ask.retry_count is None and group.spent(id_):
             group.bury(id_, ask.now_ms, b"takeover")
             continue
@@ -300,6 +313,7 @@ def _claim_own(group: Group, ask: Ask, item: Pending) -> None:
     group.beat(item, ask.now_ms, ask.now_ms - ask.idle_ms)
     if ask.min_idle_ms and not ask.just_id:  # no heartbeat: it fetches the job again
         item.inherited = item.outlived = False
+        note_refetch(group, item, ask.now_ms)
 
 
 def autoclaim(group: Group, ask: Ask, start: int) -> tuple[int, list[int], list[int]]:

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from itertools import takewhile
 
 from tests.simulation.model.words import (
     CLAIMED,
     DELAYED,
     LEASE,
+    NACKED,
     REDIS,
     SUSPENDED,
     Ask,
@@ -208,6 +210,7 @@ class Group:
         item.state, item.member, item.client = CLAIMED, ask.member, ask.client
         item.idle_since_ms, item.began_ms = ask.now_ms - ask.idle_ms, ask.now_ms
         item.charged = item.inherited = item.outlived = False
+        item.refetched_ms = 0
         item.has_own_deadline, item.nonce = ask.visibility_ms is not None, nonce
         item.handout = self.handouts
         item.first_ms = item.first_ms or ask.now_ms
@@ -244,9 +247,16 @@ class Group:
         for id_ in self.having(DELAYED, SUSPENDED):
             if self.pending[id_].until_ms <= now_ms:
                 self.pending[id_].owe()
-        for id_ in self.having(CLAIMED):
-            if 0 < self.pending[id_].timer_ms <= now_ms:
-                self._lapse(id_, now_ms)
+        due = [
+            i for i in self.having(CLAIMED) if 0 < self.pending[i].timer_ms <= now_ms
+        ]
+        outcomes = {id_: self.end_of(self.pending[id_])[1] for id_ in due}
+        for outcome in b"lapse", b"disconnect":
+            ended = [id_ for id_ in due if outcomes[id_] == outcome]
+            failed = [id_ for id_ in ended if self._lapse(id_, now_ms)]
+            delays = {id_: self._random_delay_ms(id_) for id_ in failed}
+            for id_ in failed:
+                self._retry(id_, now_ms, outcome, delays[id_])
 
     def end_of(self, item: Pending) -> tuple[int, bytes]:
         """When and how the claim ends, unless it is renewed. Each run has a timeout
@@ -268,7 +278,8 @@ class Group:
             return max(item.deadline_ms, gone_ms), b"lapse"
         return gone_ms, b"disconnect"
 
-    def _lapse(self, id_: int, now_ms: int) -> None:
+    def _lapse(self, id_: int, now_ms: int) -> bool:
+        """Return whether the attempt has failed, and the job needs a retry."""
         item = self.pending[id_]
         (end_ms, outcome), latest_ms = self.end_of(item), self.goes_on_until(item)
         if now_ms < end_ms and item.counts_down and self.durable_claims:
@@ -285,12 +296,31 @@ class Group:
         elif self.spent(id_):
             self.bury(id_, now_ms, outcome)
         else:
-            item.tell(now_ms, outcome)
-            policy = str(self.setting("lapse-backoff"))
-            if policy == "none":
-                item.owe()
-            else:
-                item.let_go(self.delay(id_, policy, now_ms))
+            return True
+        return False
+
+    def _retry(self, id_: int, now_ms: int, outcome: bytes, random_ms: int) -> None:
+        item, policy = self.pending[id_], str(self.setting("lapse-backoff"))
+        item.tell(now_ms, outcome)
+        if policy != "none":
+            item.let_go(self.delay(id_, policy, now_ms))
+        elif random_ms:
+            self.met.add("random delay")
+            item.let_go(now_ms + random_ms)
+        else:
+            item.owe()
+
+    def _random_delay_ms(self, id_: int) -> int:
+        """A job that keeps expiring beside others of its consumer comes back later."""
+        item = self.pending[id_]
+        held = [one for one in self.pending.values() if one.consumer == item.consumer]
+        if len(held) < 2 or not self.isolates or not self.number("max-attempts"):
+            return 0
+        since_redrive = [a for a in item.story if a.began_ms >= item.first_ms]
+        ends = [a.outcome for a in reversed(since_redrive) if a.outcome != b"silent"]
+        lost = len([*takewhile(lambda outcome: outcome not in NACKED, ends)])
+        span_ms = min(min(self.visibility_ms, 30_000) * 2**lost // 3, 300_000)
+        return self.number("dice") % max(span_ms, 1) if lost else 0
 
     def is_connected(self, item: Pending) -> bool:
         return bool(item.member and self.connections.get(item.member))
@@ -322,7 +352,7 @@ class Group:
         kept = self.durable_claims or not crashed
         self.last_id_at_crash = 0 if kept else tail
         for item in self.pending.values():
-            item.client = item.reserved_for = item.leased_ms = 0
+            item.client = item.reserved_for = item.leased_ms = item.refetched_ms = 0
             item.charged = item.has_own_deadline = False
             latest_ms = now_ms + self.visibility_max_ms
             item.until_ms = min(item.until_ms, latest_ms)
@@ -370,7 +400,7 @@ class Group:
         self._forget_clients()
         self.capped = self.skipped = self.last_id_at_crash = 0
         for item in self.pending.values():
-            item.client = item.reserved_for = item.nonce = 0
+            item.client = item.reserved_for = item.nonce = item.refetched_ms = 0
             item.charged = item.has_own_deadline = False
             if item.state in (DELAYED, SUSPENDED):
                 item.until_ms = max(item.until_ms, now_ms)

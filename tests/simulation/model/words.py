@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 CLAIMED, DELAYED, OWED = "claimed", "delayed", "owed"
 SUSPENDED = "suspended"
+NACKED = b"fail", b"fatal", b"suspend"
 LEASE, REDIS = "lease", "redis"
 NEVER = 2**63 - 1  # the deliveries that Redis shows after FATAL
 GROUPS = (b"workers", b"others")
@@ -81,6 +82,7 @@ class Pending:
     charged: bool = False  # a history read on another connection has cost its attempt
     inherited: bool = False  # its member has connected anew since it got it
     outlived: bool = False  # and has then only polled, so this did not kill it
+    refetched_ms: int = 0  # when its worker last fetched it again in a new timeout
     has_own_deadline: bool = False  # the client chose the deadline
     nonce: int = 0
     handout: int = 0  # entries with the same number share a claim

@@ -77,6 +77,29 @@ class PoisonRules(StreamRules, PollRules, AdminRules, SettleRules):
             self.reconnect(slot)
             self._read(name, slot, consumer, read)
 
+    @rule(
+        name=GROUP_NAMES,
+        slot=SLOTS,
+        consumer=NAMES,
+        attempts=ATTEMPTS,
+        read=st.sampled_from(["history", "xclaim", "heartbeat"]),
+        percents=st.lists(st.sampled_from([99, 99, 50, 1]), min_size=3, max_size=7),
+    )
+    def refetch_loop(
+        self,
+        name: bytes,
+        slot: int,
+        consumer: bytes,
+        attempts: int,
+        read: str,
+        percents: list[int],
+    ) -> None:
+        """The worker fetches its jobs again before their claims expire."""
+        self._take_a_batch(name, slot, consumer, attempts)
+        for percent in percents:
+            self.now += self.model.groups[name].visibility_ms * percent // 100
+            self._read(name, slot, consumer, read)
+
     def _take_a_batch(
         self, name: bytes, slot: int, consumer: bytes, attempts: int
     ) -> None:
@@ -88,6 +111,10 @@ class PoisonRules(StreamRules, PollRules, AdminRules, SettleRules):
         self.note()  # what comes now is another command
         if how == "history":
             self.read_history(name, slot, consumer, 3, 0, 2**63)
+        elif how in ("xclaim", "heartbeat"):
+            ids = self.model.groups[name].held((consumer, self.user(slot)))
+            min_idle_ms = int(how == "xclaim")
+            self.xclaim(name, slot, consumer, ids, min_idle_ms, 0, None, 0, 0, False)
         elif how == "reclaim":
             self.xpoll(name, slot, consumer, 3, 2**63, None, True, False)
         else:

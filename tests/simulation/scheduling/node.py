@@ -38,7 +38,8 @@ class ClockedHarness(JournalHarness):
     wall_ahead_ms = 0
 
     def open(self, keyspace: Keyspace | None = None) -> Recovered:
-        keyspace = keyspace or Keyspace(self.settings)
+        # Random delays are 0 here. The model of groups checks them.
+        keyspace = keyspace or Keyspace(self.settings, lambda: 0)
         keyspace.ledger.wall_ahead_ms = self.wall_ahead_ms
         return super().open(keyspace)
 

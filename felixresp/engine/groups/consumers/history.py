@@ -7,6 +7,8 @@ Such a history read renews their claims, and costs an attempt only in these case
 - The worker has restarted again. Only the reply's first entry loses an attempt, so that
   a job that kills its worker becomes a dead letter, and the jobs behind it do not. An
   outage can restart workers too, so a restart costs an attempt only once per interval.
+- The worker keeps reading the entry. Again only the reply's first entry loses an
+  attempt, once in each visibility timeout; see stats/refetches.py.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ from felixresp.engine.groups.dlq.isolation import Isolation, SharedReply, isolat
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lapses import expire
 from felixresp.engine.groups.poll import UNBOUNDED_BYTES
-from felixresp.engine.groups.stats.refetches import note_refetch
+from felixresp.engine.groups.stats.refetches import note_refetch, refetch_costs_attempt
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import require_resident
 from felixresp.engine.streams.gaps import may_be_deleted
@@ -119,10 +121,13 @@ def _plan_read(  # noqa: PLR0913 - the arguments of XREADGROUP id
 
         # Decide whether to charge the entry an attempt.
         charge = is_expired or (not handout.charged and handout.client_id != client_id)
-        # A repeated restart is charged only to the first entry of the reply.
-        if charges_restart and not (charge or isolation.has_jobs or plan.dead):
+        # A repeated restart or read is charged only to the first entry of the reply.
+        is_first = not (isolation.has_jobs or plan.dead)
+        if charges_restart and is_first and not charge:
             charge = member.has_restarted_since(handout)
         reruns_job = is_expired or (charge and member.may_have_died_with(handout))
+        if is_first and not (charge or member.has_restarted_since(handout)):
+            charge = reruns_job = refetch_costs_attempt(group, handout, now_ms)
         is_exhausted = charge and is_out_of_attempts(group, tally)
 
         # An entry that becomes a dead letter is read only to see if it was deleted.

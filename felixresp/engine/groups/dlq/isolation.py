@@ -1,6 +1,9 @@
 """Give a job's last attempt a reply of its own, so that a poison job dies alone.
 
 Without a nack, nothing says which job of a batch has failed, and all lose an attempt.
+A worker that polls while its jobs run would collect the whole batch again, so jobs that
+keep expiring together also return after random delays.
+
 Replies with a single job would slow down a worker that reads rarely and in bulk, so
 they are used only for a limited period. The jobs that still wait at its end are
 delivered together, and jobs that fail later begin a new period. None of this is stored.
@@ -25,6 +28,10 @@ from felixresp.engine.ids import EntryID
 # last attempt, so the batch of every dead worker would be delivered one job at a time.
 _ATTEMPTS_MIN: Final = 3
 _PERIOD_MIN_MS = 30_000
+# A random delay is at most a third of the visibility timeout, doubled for each earlier
+# expiry. A longer timeout counts as _TIMEOUT_MAX_MS.
+_TIMEOUT_MAX_MS: Final = 30_000
+_DELAY_MAX_MS: Final = 300_000
 
 
 def isolates(group: Group) -> bool:
@@ -35,6 +42,36 @@ def should_run_alone(group: Group, id_: EntryID, attempt: int) -> bool:
     """Whether the attempt that was just delivered is the job's last, and follows one
     that ended without a nack. It does not matter whether the reply has other jobs."""
     return _is_last(group, attempt) and _attempt_without_nack(group, id_) is not None
+
+
+def random_delay_ms(group: Group, id_: EntryID) -> int:
+    """How long an entry whose claim is expiring waits for redelivery; 0 for not at all.
+
+    One expiry is routine. If it happens again, and the consumer holds other jobs too,
+    any of them may be the cause, and they must not come back together.
+    """
+    consumer = group.pending[id_].consumer
+    if consumer is None or consumer.pending < 2 or not isolates(group):
+        return 0
+    # Without max-attempts no job is buried, and task workers isolate jobs themselves.
+    if not group.settings.group_max_attempts:
+        return 0
+
+    lost = _earlier_attempts_without_nack(group, id_)
+    if not lost:
+        return 0
+    span_ms = (min(group.visibility_ms, _TIMEOUT_MAX_MS) << lost) // 3
+    return group.ledger.random64() % min(max(span_ms, 1), _DELAY_MAX_MS)
+
+
+def _earlier_attempts_without_nack(group: Group, id_: EntryID) -> int:
+    """Count the attempts in a row, just before the current one, that no nack ended."""
+    lost, first_ms = 0, group.tally(id_).first_ms
+    for attempt in group.histories.get(id_, ()):
+        # Neither XNACK SILENT nor an attempt before a redrive counts.
+        if attempt.outcome != b"silent" and attempt.began_ms >= first_ms:
+            lost = 0 if attempt.outcome in NACKS else lost + 1
+    return lost
 
 
 def lost_attempts(group: Group, id_: EntryID, attempt: int) -> tuple[list[int], bytes]:

@@ -1,13 +1,16 @@
-"""Notice a job that its own worker fetches again and again, which uses up no attempt.
+"""Bound and report a job that its own worker fetches again and again.
 
 A worker that runs a failing job again sends the same commands as one that still runs a
-long job. So the server cannot dead-letter the job, and only reports it.
+long job. So such fetches cost one attempt in each visibility timeout, as many as the
+job would lose if its claim expired. A late ack still finishes the long job. Where the
+settings make these fetches free, the job is only reported.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from felixresp.engine.groups.dlq.isolation import isolates
 from felixresp.engine.ids import EntryID
 
 if TYPE_CHECKING:
@@ -19,14 +22,35 @@ _LIMIT_MAX: Final = 5
 
 
 def note_refetch(group: Group, handout: HandOut, now_ms: int) -> None:
-    """Count a worker's repeated fetch of its own claim. The count grows by at most one
-    for each visibility timeout that the claim has lasted."""
+    """Count a worker's repeated fetch of its own claim, at most once in each visibility
+    timeout."""
     if not group.mode.leases:
         return
-    if handout.refetches < (now_ms - handout.began_ms) // group.visibility_ms:
+    if _is_in_new_timeout(group, handout, now_ms):
         handout.refetches += 1
+        handout.refetched_ms = now_ms
     if handout.refetches >= _refetch_limit(group) and not refetched_job(group):
         group.activity.refetched_id = handout.ids[0]
+
+
+def refetch_costs_attempt(group: Group, handout: HandOut, now_ms: int) -> bool:
+    """Whether a worker's fetch of its own claim costs an attempt. Ask only for a
+    reply's first job: the others may just wait behind it."""
+    settings = group.settings
+    return (
+        settings.group_max_attempts > 0  # It is 0 in mode redis.
+        and isolates(group)
+        and settings.group_claims_follow != "connection"
+        and _is_in_new_timeout(group, handout, now_ms)
+    )
+
+
+def _is_in_new_timeout(group: Group, handout: HandOut, now_ms: int) -> bool:
+    """Whether the claim has outlasted another whole visibility timeout since it began,
+    or since the last fetch that counted."""
+    timeout_ms = max(group.visibility_ms, group.learned_visibility_ms)
+    counted_ms = max(handout.refetched_ms - handout.began_ms, 0)
+    return counted_ms // timeout_ms < (now_ms - handout.began_ms) // timeout_ms
 
 
 def refetched_job(group: Group) -> EntryID:
