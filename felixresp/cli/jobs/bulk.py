@@ -145,6 +145,11 @@ def json_result(action: Action, *, in_full: bool = True) -> dict[str, object]:
         result["orphans"] = orphans
     if action.busy:
         result["busy"] = action.busy
+    if action.losses:
+        result["other_groups"] = [
+            {"group": group, "unfinished": 0, "dead": 0, **counts}
+            for group, counts in sorted(action.losses.items())
+        ]
 
     if in_full:
         result["errors"] = [

@@ -67,6 +67,12 @@ def add_parsers(commands: Subparsers) -> None:
                 const="kill",
                 help="also end the running code of one job, and of its children",
             )
+            command.add_argument(
+                "--for-all-groups",
+                action="store_true",
+                help="with --yes, cancel the selected jobs even if other groups lose"
+                " unfinished jobs or dead letters",
+            )
 
         command.set_defaults(
             act=_run, change=change, from_start=False, include_orphans=False

@@ -213,7 +213,8 @@ def test_entries_are_named_or_counted(queue: Queue, call: Calls) -> None:
     first, *others = [queue.kill("timeout") for _ in range(4)]
     words = "dead", "discard", "mail", "senders", "--yes"
 
-    assert call.lines(*words, first, first, "1-1")[-1] == "1 discarded."
+    done = call(*words, first, first, "1-1")
+    assert (done.returncode, done.stdout) == (1, "1 discarded.\n")
     assert queue.dead() == others
     assert call.lines(*words, "--all", "--limit", "2")[-1] == "2 discarded."
     assert call.lines(*words, "--all", "--limit", "0")[-1] == "0 discarded."

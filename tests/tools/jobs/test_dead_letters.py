@@ -135,7 +135,9 @@ def test_an_entry_id_wins_over_an_own_id(call, redis):
     redis.xadd("mail", {"id": "other"}, id=2)
     redis.xreadgroup("workers", "w", {"mail": ">"})
     redis.execute_command("XNACK", "mail", "workers", "FATAL", "IDS", 1, "1-0")
-    assert call("dead discard mail workers 2-0 --yes").startswith("0 discarded.")
+    assert call("dead discard mail workers 2-0 --yes", status=1).startswith(
+        "0 discarded."
+    )
 
 
 def test_a_scheduled_job_without_a_group_is_explained_by_its_own_id(call, redis, mail):

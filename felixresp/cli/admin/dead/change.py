@@ -142,8 +142,9 @@ def _run(server: Client, args: Namespace) -> int:
     action = Action(args.change, selection, read_restart(args, queue.group))
 
     reasons: Sequence[Reason] = ()
+    skipped = 0
     if args.id:
-        _select_named(server, queue, selection, args)
+        skipped = _select_named(server, queue, selection, args)
     elif args.limit is not None or filter_.reads_entries:
         _select_newest(server, queue, selection, args)
     else:
@@ -152,11 +153,15 @@ def _run(server: Client, args: Namespace) -> int:
     with ending_by_signal(action):
         if not confirm_and_perform(server, queue, action, args, reasons):
             return 1
-        return _report(action, reasons, args)
+        return _report(action, reasons, skipped, args)
 
 
-def _report(action: Action, reasons: Sequence[Reason], args: Namespace) -> int:
-    has_succeeded = args.dry_run or action.is_whole
+def _report(
+    action: Action, reasons: Sequence[Reason], skipped: int, args: Namespace
+) -> int:
+    # A filter takes what it finds, but each job that the user has named must change.
+    is_named_job_unchanged = args.id and (skipped or action.gone)
+    has_succeeded = args.dry_run or (action.is_whole and not is_named_job_unchanged)
     if args.json:
         result = json_result(action, in_full=not has_succeeded)
         print(json_line(result, reasons=reasons))
@@ -180,8 +185,10 @@ def _queue_and_ids(server: Client, args: Namespace) -> QueueGroup:
     return with_group(queue, args.group)
 
 
-def _named_letters(server: Client, queue: QueueGroup, args: Namespace) -> list[Letter]:
-    """Find the dead letters by their IDs, or raise FatalError.
+def _named_letters(
+    server: Client, queue: QueueGroup, args: Namespace
+) -> tuple[list[Letter], int]:
+    """Find the dead letters by their IDs, and count the other IDs. Raises FatalError.
 
     An entry ID that is no dead letter is skipped with a warning, but only if a group
     was named: otherwise that word may be a mistyped group.
@@ -203,7 +210,7 @@ def _named_letters(server: Client, queue: QueueGroup, args: Namespace) -> list[L
                 raise FatalError(msg)
             warn(missing)
         letters |= {(one.stream, one.id): one for one in found}
-    return list(letters.values())
+    return list(letters.values()), missed
 
 
 def _success_note(server: Client, queue: QueueGroup, id_: bytes) -> str:
@@ -222,14 +229,18 @@ def _limit(args: Namespace) -> int:
 
 def _select_named(
     server: Client, queue: QueueGroup, selection: LetterSelection, args: Namespace
-) -> None:
-    letters = _named_letters(server, queue, args)[: _limit(args)]
+) -> int:
+    """Return how many of the IDs are skipped, with a warning."""
+    found, skipped = _named_letters(server, queue, args)
+    letters = found[: _limit(args)]
     selection.add_letters(letters)
     if args.change == "redrive":
         warn_of_orphans(server, queue.group, [(one.stream, one.id) for one in letters])
     for one in letters:
         if not selection.can_take(one):
             warn(f"{printable(one.id)} {_DELETED}")
+            skipped += 1
+    return skipped
 
 
 def _select_newest(

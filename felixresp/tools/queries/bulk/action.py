@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from math import ceil
 
 from felixresp.client.errors import ReplyError
@@ -44,6 +44,8 @@ class Action:
         self.change = change
         self.selection = selection
         self.restart = restart
+        # What a cancel would take from other groups: see OtherGroups.
+        self.losses: Mapping[bytes, Mapping[str, int]] = {}
 
         self.done = 0
         self.gone = 0  # Jobs that had left the selection's state.

@@ -186,10 +186,16 @@ class Selection(Survey):
 
     def batches(self) -> Iterator[Batch]:
         """Yield some IDs with their key and state, and leave the selection empty."""
-        batches = self._batches
+        batches = self.peek_batches()
         self._batches = []
-        for key, state, ids in batches:
-            yield Batch(key, state, zlib.decompress(ids).split())
+        yield from batches
+
+    def peek_batches(self) -> Iterator[Batch]:
+        """Return the same batches, and keep them."""
+        return (
+            Batch(key, state, zlib.decompress(ids).split())
+            for key, state, ids in self._batches
+        )
 
 
 def _first_middle_last(items: Sequence[T]) -> list[T]:

@@ -16,6 +16,7 @@ from felixresp.text.escaping import printable
 from felixresp.text.formatting import counted, number
 from felixresp.tools.display import bulk
 from felixresp.tools.queries.bulk.action import CHANGES, STATES_OF, Action
+from felixresp.tools.queries.bulk.other_groups import OtherGroups
 from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web import bulk_change
@@ -68,9 +69,19 @@ class _Plan:
         try:
             while not (selection.is_done or self.action.is_stopped):
                 await server.run(selection.step())
+            if self.action.change == "cancel":
+                await self._count_losses(server)
             self.examples = await bulk_change.read_examples(server, selection)
         except (ReplyError, SignedOut, Unreachable) as error:
             self.error = bulk.explained(error_text(error))
+
+    async def _count_losses(self, server: Backend) -> None:
+        others = OtherGroups(self.queue.found.streams, self.action.selection)
+        for step in others.steps():
+            if self.action.is_stopped:
+                return
+            await server.run(step)
+        self.action.losses = others.losses
 
 
 async def select(visit: Visit) -> Redirect | Message:
