@@ -17,6 +17,8 @@ from typing import Any, NoReturn
 from felixresp.system.out_of_memory import describe_error, lacks_memory
 from felixresp.system.processes import SIGPIPE
 
+EXIT_INCOMPLETE = 3  # The status of a tool that has finished, but without some jobs.
+
 _SECRET = re.compile(
     r"(?<=:/)(?!/USER:PASSWORD@)/*[^\s/:]*:\S*(?=@)|(?<=password=)[^\s&]+",
     re.IGNORECASE,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from collections.abc import Collection, Sequence
 from contextlib import closing
+from functools import partial
 
 from felixresp.argument_types import non_blank
 from felixresp.cli.failures import Parser
@@ -14,7 +15,7 @@ from felixresp.cli.offline_store import (
     fill,
     has_data,
     open_store,
-    run_with_stores,
+    run_transfer,
 )
 from felixresp.cli.shards import transfer
 from felixresp.cli.target import filling_one
@@ -23,6 +24,7 @@ from felixresp.server.failover.stored_rows import copy_users
 from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.filling import checkpoint
 from felixresp.system.support import require_posix
+from felixresp.system.transfer_report import TransferReport
 
 _DESCRIPTION = (
     "Copy all data of a stopped server to an empty store, for example from a data"
@@ -42,25 +44,29 @@ def parser() -> ArgumentParser:
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
     require_posix("`felixresp move`")
-    return run_with_stores(_move(args.source, args.target, args.store_allow))
+    return run_transfer(partial(_move, args.source, args.target, args.store_allow))
 
 
-async def _move(source: str, target: str, store_allow: str) -> str:
+async def _move(
+    source: str, target: str, store_allow: str, report: TransferReport
+) -> str:
+    report.begin_step("loading the source")
     try:
         old, old_keys = open_store(source, store_allow, must_exist=True)
     except Sharded:
-        return _summary(*await transfer.move(source, target, store_allow))
+        return _summary(*await transfer.move(source, target, store_allow, report))
 
     with closing(old):
         if not has_data(old_keys):
             msg = f"{old.place} has no data"
             raise StoreError(msg)
-        with filling_one(target, store_allow) as (new, new_keys):
+        with filling_one(target, store_allow, report) as (new, new_keys):
             # The records are read from the checkpoint, so take one first: changes that
             # are only in the journal would be left behind.
             checkpoint(old)
+            report.begin_step("moving")
             with old.image.reader() as records:
-                fill(new, new_keys, records, old_keys.ledger.next_number)
+                fill(new, new_keys, records, old_keys.ledger.next_number, report)
             not_moved = copy_users(old, new)
 
     count = sum(len(database) for database in old_keys.databases)

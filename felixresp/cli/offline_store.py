@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from pathlib import Path
 
 from felixresp.argument_types import non_blank
-from felixresp.cli.failures import fail, warn
+from felixresp.cli.failures import EXIT_INCOMPLETE, fail, warn
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.shard_map import Shard
@@ -17,6 +17,7 @@ from felixresp.storage.checkpoint.missing_payloads import describe_missing
 from felixresp.storage.filling import checkpoint, fill_store
 from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import CheckpointedStore, choose_store, is_url
+from felixresp.system.transfer_report import TransferReport
 
 STORE_FORMS = "a data directory, or postgresql://USER@HOST/DATABASE"
 
@@ -39,13 +40,18 @@ def add_store_allow(parser: ArgumentParser) -> None:
     )
 
 
-def run_with_stores(job: Coroutine[None, None, str]) -> int:
-    """Run ``job``, print its summary or its StoreError, and return the exit status."""
+def run_transfer(job: Callable[[TransferReport], Coroutine[None, None, str]]) -> int:
+    """Run a restore or a move, print its summary or its StoreError, and return the exit
+    status."""
+    report = TransferReport("nothing was copied yet: run the command again")
     try:
-        print(run_with_resolver(job))  # The stores need a running loop.
+        with report.running():
+            report.say(
+                run_with_resolver(job(report))
+            )  # The stores need a running loop.
     except StoreError as error:
         return fail(error)
-    return 0
+    return EXIT_INCOMPLETE if report.has_missing else 0
 
 
 def settings_for(location: str, store_allow: str) -> Settings:
@@ -88,7 +94,11 @@ def has_data(keys: Keyspace) -> bool:
 
 
 def fill(
-    store: CheckpointedStore, keys: Keyspace, records: Reader, next_number: int
+    store: CheckpointedStore,
+    keys: Keyspace,
+    records: Reader,
+    next_number: int,
+    report: TransferReport,
 ) -> None:
     """Write ``records`` to an empty store. The internal numbers of their values and
     groups must all be below ``next_number``."""
@@ -98,7 +108,8 @@ def fill(
     checkpoint(store)
     while _has_garbage(store):
         checkpoint(store)
-    if missing := fill_store(store, keys.ledger.settings, records):
+    if missing := fill_store(store, keys.ledger.settings, records, report):
+        report.clear()
         warn(describe_missing(store.place, missing))
 
 

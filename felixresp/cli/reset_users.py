@@ -12,12 +12,11 @@ from contextlib import closing
 from pathlib import Path
 
 from felixresp.argument_types import non_blank
-from felixresp.cli.failures import Parser
+from felixresp.cli.failures import Parser, fail
 from felixresp.cli.offline_store import (
     STORE_FORMS,
     add_store_allow,
     open_store,
-    run_with_stores,
     settings_for,
 )
 from felixresp.cli.shards.transfer import stopped_shards
@@ -26,6 +25,7 @@ from felixresp.server.failover.stored_rows import drop_users
 from felixresp.shard_map import Shard
 from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.local.shards.shard_file import has_map, has_own_data
+from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import choose_store, is_url, open_map
 from felixresp.system.support import require_posix
 
@@ -48,7 +48,11 @@ def parser() -> ArgumentParser:
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
     require_posix("`felixresp reset-users`")
-    return run_with_stores(_reset(args.store, args.store_allow))
+    try:
+        print(run_with_resolver(_reset(args.store, args.store_allow)))
+    except StoreError as error:
+        return fail(error)
+    return 0
 
 
 async def _reset(location: str, store_allow: str) -> str:

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from felixresp.cli.failures import Parser
 from felixresp.cli.offline_store import (
     add_target_arguments,
     fill,
-    run_with_stores,
+    run_transfer,
 )
 from felixresp.cli.shards import transfer
 from felixresp.cli.target import filling_one
 from felixresp.storage.checkpoint.backup_file import BackupFile, check_head
 from felixresp.system.support import require_posix
+from felixresp.system.transfer_report import TransferReport
 
 _DESCRIPTION = (
     "Restore a backup into an empty store. Afterwards, start a server on that store."
@@ -34,15 +36,21 @@ def parser() -> ArgumentParser:
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
     require_posix("`felixresp restore`")
-    return run_with_stores(_restore(args.backup, args.target, args.store_allow))
+    return run_transfer(partial(_restore, args.backup, args.target, args.store_allow))
 
 
-async def _restore(path: Path, target: str, store_allow: str) -> str:
+async def _restore(
+    path: Path, target: str, store_allow: str, report: TransferReport
+) -> str:
     if path.is_dir():
-        return f"restored {path} to {await transfer.restore(path, target, store_allow)}"
+        place = await transfer.restore(path, target, store_allow, report)
+        return f"restored {path} to {place}"
+
     # Check the file first, so that a mistyped name leaves the target alone.
     check_head(path)
-    with filling_one(target, store_allow) as (store, keys):
-        backup = BackupFile(path)
-        fill(store, keys, backup.reader(), backup.next_number)
+    with filling_one(target, store_allow, report) as (store, keys):
+        report.begin_step("checking the backup")
+        backup = BackupFile(path, report.add_bytes)
+        report.begin_step("restoring")
+        fill(store, keys, backup.reader(), backup.next_number, report)
     return f"restored {path} to {store.place}"

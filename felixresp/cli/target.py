@@ -17,6 +17,7 @@ from felixresp.shard_map import Shard
 from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.filling import writing
 from felixresp.storage.stores import CheckpointedStore, open_marker, postgresql_address
+from felixresp.system.transfer_report import TransferReport
 
 Opened = tuple[CheckpointedStore, Keyspace]
 
@@ -24,10 +25,11 @@ Opened = tuple[CheckpointedStore, Keyspace]
 class Target:
     """A store that is being filled. All methods raise StoreError."""
 
-    def __init__(self, location: str, store_allow: str) -> None:
+    def __init__(self, location: str, store_allow: str, report: TransferReport) -> None:
         settings = settings_for(location, store_allow)
         self.location = location
         self.place = postgresql_address(settings).shown if settings.store else location
+        self.report = report
         self._store_allow = store_allow
         # Each shard's commit number at opening. The marker records these, so that a
         # later run can tell whether a server has written to the store since.
@@ -51,8 +53,17 @@ class Target:
     def begin(self) -> None:
         """Mark the store as unfinished. Call this after all shards have been opened."""
         self._marker.write(self._commits)
+        self.report.if_interrupted = (
+            f"{self.place} is unfinished, and no server starts on it: run the command"
+            " again, which starts over"
+        )
 
     def finish(self) -> None:
+        # A signal may come before or after the removal, so this text fits both cases.
+        self.report.if_interrupted = (
+            f"the copy is written; if a server refuses {self.place} as unfinished, run"
+            " the command again"
+        )
         self._marker.remove()
 
     def close(self) -> None:
@@ -69,9 +80,11 @@ class Target:
 
 
 @contextmanager
-def filling_one(location: str, store_allow: str) -> Iterator[Opened]:
+def filling_one(
+    location: str, store_allow: str, report: TransferReport
+) -> Iterator[Opened]:
     """Yield the empty target for the data of a single shard."""
-    with closing(Target(location, store_allow)) as target:
+    with closing(Target(location, store_allow, report)) as target:
         try:
             store, keys = target.open_empty(None)
         except Sharded:

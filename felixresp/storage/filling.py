@@ -18,35 +18,39 @@ from felixresp.storage.checkpoint.missing_payloads import (
     PayloadInventory,
 )
 from felixresp.storage.stores import CheckpointedStore
+from felixresp.system.transfer_report import TransferReport
 
 
 class _IntactReader(Reader):
     """Skips damaged payloads, and keeps an inventory of what it has read."""
 
-    def __init__(self, source: Reader) -> None:
+    def __init__(self, source: Reader, report: TransferReport) -> None:
         super().__init__(source.fetch, source.place)
         self.inventory = PayloadInventory()
+        self._report = report
 
     def rows(self, name: str, prefix: bytes = b"") -> Rows:
         for key, data in self.fetch(name, prefix):
             if (record := open_for_copy(self.place, name, key, data)) is not None:
                 self.inventory.add(name, key, record)
+                self._report.add_bytes(len(data))
                 yield key, record
 
 
 def fill_store(
-    store: CheckpointedStore, settings: Settings, source: Reader
+    store: CheckpointedStore, settings: Settings, source: Reader, report: TransferReport
 ) -> list[MissingPayload]:
     """Copy the records into an open store, and return the payloads that are missing.
 
     Afterwards the store can only be closed. Raises StoreError.
     """
-    reader = _IntactReader(source)
+    reader = _IntactReader(source, report)
     with writing():
         store.image.fill(reader)
     checkpoint(store)
 
     if missing := reader.inventory.missing():
+        report.has_missing = True
         store.close()
         store.open(keyspace := Keyspace(settings))
         _drop_missing(keyspace, missing)

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from felixresp.argument_types import non_blank
+from felixresp.cli.failures import EXIT_INCOMPLETE
 from felixresp.cli.offline_store import STORE_FORMS, add_store_allow
 from felixresp.config import SHARDS_MAX, Settings
 from felixresp.shards.grow import directory
@@ -15,6 +16,7 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import is_url, postgresql_address
 from felixresp.system.support import IS_LINUX, NO_SHARDS
+from felixresp.system.transfer_report import TransferReport
 
 _DESCRIPTION = (
     "Split the shards of a store until there are COUNT. With PostgreSQL the nodes serve"
@@ -54,7 +56,7 @@ def _count(text: str) -> int:
 
 
 def _grow(args: Namespace) -> int:
-    say = partial(print, flush=True)
+    report = TransferReport("nothing is lost: run the command again to finish")
     if args.to and not (is_url(args.store) and is_url(args.to)):
         msg = "--to takes a PostgreSQL URL, and only for a store in PostgreSQL"
         raise StoreError(msg)
@@ -68,13 +70,15 @@ def _grow(args: Namespace) -> int:
         if args.to:
             postgresql_address(settings(store=args.to))  # Refuses a mistyped URL.
             place = postgresql.place_of(args.to, args.store)
-        job = postgresql.grow(address, args.count, place, say, force=args.force)
+        job = postgresql.grow(address, args.count, place, report, force=args.force)
     elif not IS_LINUX:
         msg = f"{NO_SHARDS}; grow the directory on the machine that will serve it"
         raise StoreError(msg)
     else:
-        job = directory.grow(Path(args.store), args.count, say, force=args.force)
-    run_with_resolver(job)
+        job = directory.grow(Path(args.store), args.count, report, force=args.force)
+
+    with report.running():
+        run_with_resolver(job)
     noun = "shards" if args.count > 1 else "shard"
-    say(f"the store has {args.count} {noun}")
-    return 0
+    report.say(f"the store has {args.count} {noun}")
+    return EXIT_INCOMPLETE if report.has_missing else 0

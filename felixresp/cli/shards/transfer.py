@@ -23,20 +23,25 @@ from felixresp.storage.local.shards.shard_file import shard_directory
 from felixresp.storage.local.shards.shard_identity import set_narrowed
 from felixresp.storage.stores import is_url, open_map
 from felixresp.storage.survey import StoredMap
+from felixresp.system.transfer_report import TransferReport
 
 
-async def restore(folder: Path, location: str, store_allow: str) -> str:
+async def restore(
+    folder: Path, location: str, store_allow: str, report: TransferReport
+) -> str:
     """Restore a folder's files, one for each shard. Return where the data is now."""
     files = read_index(folder)
     for path in files:
         check_head(path)
 
-    async with _filling(location, store_allow, len(files)) as (target, shards):
-        backups = [BackupFile(path) for path in files]
+    async with _filling(location, store_allow, len(files), report) as (target, shards):
+        report.begin_step("checking the backup")
+        backups = [BackupFile(path, report.add_bytes) for path in files]
         for shard, backup in zip(shards, backups, strict=True):
+            report.begin_step(f"restoring shard {shard.id}")
             store, keys = target.open_empty(shard)
             with closing(store):
-                fill(store, keys, backup.reader(), backup.next_number)
+                fill(store, keys, backup.reader(), backup.next_number, report)
 
             store, keys = target.open(shard)
             with closing(store):
@@ -50,7 +55,7 @@ async def restore(folder: Path, location: str, store_allow: str) -> str:
 
 
 async def move(
-    source: str, location: str, store_allow: str
+    source: str, location: str, store_allow: str, report: TransferReport
 ) -> tuple[int, str, str, set[bytes]]:
     """Copy each shard of a stopped store. Return the number of keys, both places, and
     the settings that are not moved."""
@@ -61,7 +66,7 @@ async def move(
         # This leaves an existing map as it is, and locks a data directory.
         await old_map.create(1)
         olds = await stopped_shards(old_map)
-        async with _filling(location, store_allow, len(olds)) as (target, news):
+        async with _filling(location, store_allow, len(olds), report) as (target, news):
             for old_shard, new_shard in zip(olds, news, strict=True):
                 count += _move_shard(
                     (source, old_shard), (target, new_shard), store_allow, settings
@@ -80,12 +85,13 @@ def _move_shard(
     settings: set[bytes],
 ) -> int:
     (location, shard), (target, new_shard) = source, into
+    target.report.begin_step(f"moving shard {shard.id}")
     old, old_keys = open_store(location, store_allow, shard)
     with closing(old):
         checkpoint(old)
         new, new_keys = target.open_empty(new_shard)
         with closing(new), old.image.reader() as records:
-            fill(new, new_keys, records, old_keys.ledger.next_number)
+            fill(new, new_keys, records, old_keys.ledger.next_number, target.report)
             settings.update(copy_users(old, new))
 
     # After a split, the source shard may still hold the other half's keys. Mark the
@@ -112,12 +118,12 @@ def _count_own(keys: Keyspace, shard: Shard) -> int:
 
 @asynccontextmanager
 async def _filling(
-    location: str, store_allow: str, count: int
+    location: str, store_allow: str, count: int, report: TransferReport
 ) -> AsyncIterator[tuple[Target, Sequence[Shard]]]:
     """Yield the target and its shards. No node starts there unless the block succeeds:
     it would serve a part of the data."""
     with (
-        closing(Target(location, store_allow)) as target,
+        closing(Target(location, store_allow, report)) as target,
         closing(open_map(settings_for(location, store_allow))) as stored,
     ):
         # Check the target as one store first: if it has unsharded data, it must be

@@ -7,6 +7,7 @@ further use: PostgreSQL may have gone back in time.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from felixresp.config import MiB
@@ -62,8 +63,11 @@ class Clone:
     """Copies one shard. The coroutines raise Outdated, StoreError or one of PG_ERRORS.
     The caller keeps the source's frames from being deleted."""
 
-    def __init__(self, source: Link, target: Link) -> None:
+    def __init__(
+        self, source: Link, target: Link, on_copied: Callable[[int], None]
+    ) -> None:
         self.copied_bytes = 0
+        self._on_copied = on_copied
         self._source = source
         self._target = target
         self._next_seq = 0
@@ -144,6 +148,7 @@ class Clone:
         columns = map(list, zip(*rows, strict=True))
         await self._target.execute(statement, *columns, size=size)
         self.copied_bytes += size
+        self._on_copied(size)
         return size
 
     def _lacks_frames(self) -> Outdated:

@@ -8,7 +8,7 @@ them. An old shard drops the keys that it gave away when it opens.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
@@ -44,6 +44,7 @@ from felixresp.storage.local.shards.shard_identity import IDENTITY_FILE, write_i
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.local.stored_users import STORED_USERS_FILE
 from felixresp.system.private_files import make_private_folder, private_file_mode
+from felixresp.system.transfer_report import TransferReport
 
 _JOURNAL: Final = ("journal-[0-9]*[0-9]", "filling-[0-9]*[0-9]", "reached")
 # These tables belong to no key, so every new shard gets all of them. When it opens, a
@@ -52,7 +53,7 @@ _SHARED_PARTS: Final = ("scripts", "transit")
 
 
 async def grow(
-    directory: Path, count: int, say: Callable[[str], None], *, force: bool
+    directory: Path, count: int, report: TransferReport, *, force: bool
 ) -> None:
     """Split the directory's shards until there are ``count``. Raises StoreError,
     OSError."""
@@ -74,12 +75,13 @@ async def grow(
             new, old_map = shards[len(old) if sharded else 0 :], ShardMap(old)
             for parent in old:
                 dests = [s for s in new if old_map.shard_at(s.first_slot) == parent]
+                report.begin_step(f"loading shard {parent.id}")
                 with ExitStack() as reading:
                     store, keys = _open(shard_directory(directory, parent.id))
                     # Without shards, the store holds the directory's lock, so it stays
                     # open until the map is written.
                     (reading if sharded else held).callback(store.close)
-                    _copy_keys(store, keys, directory, dests, say)
+                    _copy_keys(store, keys, directory, dests, report)
 
             # Write the map only when all new folders are complete. After a crash in the
             # other order, the old shards would drop keys that no new shard has.
@@ -109,22 +111,24 @@ def _copy_keys(
     keys: Keyspace,
     directory: Path,
     dests: Sequence[Shard],
-    say: Callable[[str], None],
+    report: TransferReport,
 ) -> None:
     values = [value for database in keys.databases for value in database.values()]
     slots = [(key_slot(v.db, v.key), stream_key(v.number)) for v in values]
 
     for dest in dests:
+        report.begin_step(f"copying to shard {dest.id}")
         own = {at for slot, at in slots if dest.first_slot <= slot <= dest.last_slot}
         store, empty = _open(_new_folder(directory, dest.id))
         with closing(store), source.image.reader() as records:
             empty.ledger.know_number(keys.ledger.next_number - 1)
-            missing = fill_store(store, empty.ledger.settings, _filtered(records, own))
+            own_records = _filtered(records, own)
+            missing = fill_store(store, empty.ledger.settings, own_records, report)
             copy_users(source, store)
 
         if missing:
-            say(describe_missing(f"shard {dest.id}", missing))
-        say(
+            report.say(describe_missing(f"shard {dest.id}", missing))
+        report.say(
             f"copied {len(own)} keys of the slots {dest.first_slot}-{dest.last_slot} to"
             f" shard {dest.id}"
         )

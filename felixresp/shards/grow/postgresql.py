@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -29,13 +29,14 @@ from felixresp.storage.postgresql.shards.shard_table import (
 )
 from felixresp.storage.survey import Survey
 from felixresp.system.out_of_memory import describe_error
+from felixresp.system.transfer_report import TransferReport
 
 _ATTEMPTS: Final = 5  # How often each split is tried.
 _RETRY_S: Final = 1.0
 
 
 async def grow(
-    address: Address, count: int, place: str, say: Callable[[str], None], *, force: bool
+    address: Address, count: int, place: str, report: TransferReport, *, force: bool
 ) -> None:
     """Split shards until there are ``count``. Raises StoreError.
 
@@ -50,7 +51,7 @@ async def grow(
             _check_servers(survey)
             await _check_places(address, shards, survey)
         for new in shards[len(survey.shards) :]:
-            await _split(table, address, shards[parent_of(new.id)], new, say)
+            await _split(table, address, shards[parent_of(new.id)], new, report)
 
 
 def place_of(url: str, store_url: str) -> str:
@@ -130,11 +131,11 @@ async def _split(
     address: Address,
     parent: Shard,
     new: Shard,
-    say: Callable[[str], None],
+    report: TransferReport,
 ) -> None:
     began_s = seconds()
     for attempts_left in reversed(range(_ATTEMPTS)):
-        with closing(Split(address, parent, new)) as split:
+        with closing(Split(address, parent, new, report)) as split:
             try:
                 await split.run()
                 break
@@ -150,8 +151,8 @@ async def _split(
             if len((await table.survey()).shards) > new.id:
                 break
 
-        say(f"{failure}; trying again")
-    say(
+        report.say(f"{failure}; trying again")
+    report.say(
         f"shard {parent.id} gave the slots {new.first_slot}-{new.last_slot} to shard"
         f" {new.id}: copied {split.clone.copied_bytes / MiB:.0f} MiB in"
         f" {seconds() - began_s:.1f} s"

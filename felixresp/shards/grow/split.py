@@ -33,6 +33,7 @@ from felixresp.storage.postgresql.shards.shard_identity import (
 )
 from felixresp.storage.postgresql.shards.split_locks import SPLITTER
 from felixresp.storage.postgresql.standby.last_polls import copy_polls
+from felixresp.system.transfer_report import TransferReport
 
 _SILENCE_S: Final = 15.0
 _POLL_S: Final = 0.04
@@ -99,17 +100,23 @@ class Split:
     """One split, in which ``parent`` gives away the slots of ``new``. The steps raise
     Outdated, StoreError or one of PG_ERRORS; none may follow one that has failed."""
 
-    def __init__(self, address: Address, parent: Shard, new: Shard) -> None:
+    def __init__(
+        self, address: Address, parent: Shard, new: Shard, report: TransferReport
+    ) -> None:
         self._parent, self._new = parent, new
+        self._report = report
         self._map = connect(address.of_shard(0))
         self._source = connect(address.of_shard(parent.id, parent.place))
         self._target = connect(address.of_shard(new.id, new.place))
-        self.clone = Clone(self._source, self._target)
+        self.clone = Clone(self._source, self._target, report.add_bytes)
         self._timeout_s = _READY_S
 
     async def run(self) -> None:
+        self._report.begin_step(f"copying to shard {self._new.id}")
         await self.prepare()
         await self.copy()
+
+        self._report.begin_step(f"starting shard {self._new.id}")
         await self.announce()
         epoch = await self.take_over()
         # Change the map before the release. Otherwise a standby could take over first.

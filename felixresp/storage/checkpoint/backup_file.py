@@ -9,7 +9,7 @@ incomplete. Damaged payloads are left out: see missing_payloads.py.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from struct import Struct
@@ -160,13 +160,16 @@ def check_head(path: Path) -> None:
 class BackupFile:
     """A verified backup. Raises StoreError if unreadable, foreign or damaged."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(
+        self, path: Path, on_read: Callable[[int], None] = lambda _: None
+    ) -> None:
+        """``on_read`` gets the size of each record that is verified."""
         self._path = path
         self._table_offsets: dict[str, int] = {}  # File offset of each table.
         self.next_number = 0  # The lowest number that no record uses.
         self.missing: list[MissingPayload] = []
         with _open_backup(path) as file:
-            self._check(file)
+            self._check(file, on_read)
 
     def reader(self) -> Reader:
         """Return a reader of all records, like a database's."""
@@ -183,11 +186,12 @@ class BackupFile:
                 if record.key.startswith(prefix):
                     yield record.key, record.data
 
-    def _check(self, file: BinaryIO) -> None:
+    def _check(self, file: BinaryIO, on_read: Callable[[int], None]) -> None:
         """Verify the whole file, and note its tables and missing payloads."""
         count, inventory, tables = 0, PayloadInventory(), set()
         for record in self._records(file, ""):
             count += 1
+            on_read(len(record.data))
             tables.add(record.table)
             if record.table == "state":
                 location = str(self._path)

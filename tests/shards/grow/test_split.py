@@ -16,6 +16,7 @@ from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.shards.shard_table import ShardTable
 from felixresp.storage.postgresql.store import PostgresStore
+from felixresp.system.transfer_report import TransferReport
 from tests.shards.grow.data import TAGS
 from tests.storage.harness import small
 from tests.storage.postgresql.harness import PostgresHarness
@@ -86,7 +87,7 @@ def store(database, monkeypatch):
 def splitting(url, place=""):
     """Yields a function that runs a step. The block's end is the death of grow."""
     parent, new = even_shards(1)[0], even_shards(2)[1]._replace(place=place)
-    split, epochs = Split(Address(url, ALONE), parent, new), []
+    split, epochs = Split(Address(url, ALONE), parent, new, TransferReport()), []
 
     async def step(name):
         result = await getattr(split, name)(*epochs * (name == "commit"))

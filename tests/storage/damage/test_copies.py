@@ -36,8 +36,9 @@ def damage(directory):
 
 def run(*words):
     done = fork_server.run(*map(str, words))
-    assert done.returncode == 0, done.stderr
-    return done.stdout + done.stderr
+    said = done.stdout + done.stderr
+    assert done.returncode == (3 if MISSING.search(said) else 0), said
+    return said
 
 
 def check(port, originals, said):
@@ -67,14 +68,15 @@ def test_a_backup_has_the_rest_and_keeps_the_last_whole_one(
 
         said, again = run("backup", server.url, file), run("backup", server.url, file)
         command = sys.executable, "-m", "felixresp", "backup", server.url, "-"
-        piped = subprocess.run(command, capture_output=True, check=True).stderr.decode()
+        piped = subprocess.run(command, capture_output=True, check=False)
     restored = run("restore", file, tmp_path / "new")
 
     (kept,) = tmp_path.glob("nightly.*")
     assert kept.read_bytes() == whole
     assert f"is kept as {kept}" in said
     assert any("leaves out 5 damaged records" in line for line in server.lines)
-    for other in again, piped, restored:
+    assert piped.returncode == 3
+    for other in again, piped.stderr.decode(), restored:
         assert MISSING.findall(other) == MISSING.findall(said)
     with ServerProcess.start(tmp_path / "new", *FLAGS) as new:
         check(new.port, originals, said)

@@ -8,6 +8,7 @@ from felixresp.cli.offline_store import fill
 from felixresp.engine.streams import producers
 from felixresp.storage.base import Corrupt
 from felixresp.storage.postgresql.standby.following import Diverged
+from felixresp.system.transfer_report import TransferReport
 from tests.commands.collections.lists.stored import Stored
 from tests.shards.grow.test_directory import filled, opened
 from tests.storage.following.standby import Standby, contents, left_behind
@@ -236,7 +237,13 @@ def test_a_standby_that_started_during_a_restore_loads_again(database, tmp_path)
         tool.open()
         save(tool)
         with closing(Standby(tool)) as early, source.store.image.reader() as rows:
-            fill(tool.store, tool.keyspace, rows, source.keyspace.ledger.next_number)
+            fill(
+                tool.store,
+                tool.keyspace,
+                rows,
+                source.keyspace.ledger.next_number,
+                TransferReport(),
+            )
 
             with pytest.raises(Diverged):
                 early.catch_up()
