@@ -6,6 +6,8 @@ for, so a crash loses it.
 
 from __future__ import annotations
 
+from itertools import count
+from math import lcm
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +27,10 @@ from tests.commands.driver import Driver, FakeServer
 from tests.simulation.test_journal import StillDisk
 from tests.storage.harness import JournalHarness, small
 
+# Its multiples serve as random numbers: each makes another receipt, and a random delay
+# of 0 after a timeout of one second. The model of groups checks those delays.
+NO_DELAY = lcm(*[(1000 << expiries) // 3 for expiries in range(1, 6)])
+
 
 class LoadingServer(FakeServer):
     harness: JournalHarness
@@ -38,8 +44,9 @@ class ClockedHarness(JournalHarness):
     wall_ahead_ms = 0
 
     def open(self, keyspace: Keyspace | None = None) -> Recovered:
-        # Random delays are 0 here. The model of groups checks them.
-        keyspace = keyspace or Keyspace(self.settings, lambda: 0)
+        keyspace = keyspace or Keyspace(
+            self.settings, count(NO_DELAY, NO_DELAY).__next__
+        )
         keyspace.ledger.wall_ahead_ms = self.wall_ahead_ms
         return super().open(keyspace)
 
