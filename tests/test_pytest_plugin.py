@@ -222,7 +222,7 @@ def run_tests(text: str, environment: dict[str, str], *options: str) -> str:
 
 
 def test_the_page_shows_tests_that_pass(environment: dict[str, str]) -> None:
-    assert "\n14 passed" in run_tests(EXAMPLE, environment, "-k", "not trio")
+    assert "\n15 passed" in run_tests(EXAMPLE, environment, "-k", "not trio")
 
 
 @pytest.mark.slow

@@ -20,10 +20,12 @@ def repeat(jobs, line, times):
 
 
 @pytest.mark.parametrize("fetch", [HISTORY, "XCLAIM s g a 5000 1"])
-@pytest.mark.parametrize("attempts", [0, 5, 1000])
-def test_a_job_that_is_fetched_again_and_again_needs_attention(fetch, attempts):
+@pytest.mark.parametrize(
+    "settings", ["max-attempts 0", "max-attempts 1000", "claims-follow connection"]
+)
+def test_a_job_that_is_fetched_again_and_again_needs_attention(fetch, settings):
     jobs = Jobs(1)
-    jobs.send(f"XGROUP CONFIG SET s g max-attempts {attempts}")
+    jobs.send(f"XGROUP CONFIG SET s g {settings}")
     jobs.read("a")
     repeat(jobs, fetch, 14)
     assert jobs.row().state == "runs"
