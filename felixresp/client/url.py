@@ -52,6 +52,7 @@ class ServerUrl:
     user: str = field(repr=False)
     password: str = field(repr=False)
     options: Mapping[str, str] = field(repr=False)
+    names_database: bool = False  # Otherwise the database is 0 by default.
 
     @classmethod
     def parse(cls, url: str) -> ServerUrl:
@@ -79,6 +80,7 @@ class ServerUrl:
             user=_unescaped(parts.username) or options.get("username", ""),
             password=_unescaped(parts.password) or options.get("password", ""),
             options=options,
+            names_database=bool(database),
         )
 
     def without_password(self) -> str:

@@ -23,7 +23,7 @@ from felixresp.cli.copy.collection_pages import (
     read_collections,
 )
 from felixresp.cli.copy.notes import CHANGED, Note, Notes
-from felixresp.cli.copy.paging import key_pages
+from felixresp.cli.copy.paging import key_pages, matches_any
 from felixresp.cli.copy.script_copy import copy_libraries, copy_scripts
 from felixresp.cli.copy.source_writes import SourceWrites
 from felixresp.cli.copy.stream_copy import StreamCopy
@@ -35,7 +35,6 @@ from felixresp.cli.failures import Parser, fail
 from felixresp.cli.output.progress import Report
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.shards import ask_down_shards, down_text
-from felixresp.commands.glob import matches
 from felixresp.system.processes import interruptible_waits
 from felixresp.tools.queries.connection import checked
 from felixresp.tools.queries.endpoint import Endpoint
@@ -48,10 +47,16 @@ _PASSWORDS = "FELIXRESP_SOURCE_PASSWORD", "FELIXRESP_TARGET_PASSWORD"
 _EPILOG = (
     "A URL is redis://USER@HOST:PORT/DATABASE, rediss://... or unix://PATH. Passwords"
     " can be given in {} and {}; otherwise you are prompted. Exits with status 1 if"
-    " any key was skipped."
+    " any key was skipped, and with 3 if the source may have more than was copied: it"
+    " may have taken writes, or it has other databases and its URL names none."
 ).format(*_PASSWORDS)
 _DUMP_MAX_BYTES = 64 * 2**20  # A larger DUMP would stall the source.
-_IGNORED_MATCH = "ignored, as only the last --match counts: run once for each pattern"
+_ALL_KEYS = (b"*",)
+_EXIT_NOT_FINAL = 3
+_NAME_A_DATABASE = (
+    "the source's URL names no database, and only db0 was copied: run once for each"
+    " database that you need, with /0, /1 and so on at the end of both URLs"
+)
 
 
 @interruptible_waits()
@@ -81,8 +86,8 @@ def parser() -> argparse.ArgumentParser:
         action="append",
         type=non_blank,
         metavar="PATTERN",
-        help="copy only keys that match this glob pattern, e.g. 'jobs*' (default: all"
-        " keys, and also functions and scripts)",
+        help="copy only keys that match this glob pattern, e.g. 'jobs*'; repeat it for"
+        " more patterns (default: all keys, and also functions and scripts)",
     )
     result.add_argument(
         "--replace",
@@ -144,23 +149,21 @@ def _check_servers(
 def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
     _check_servers(source, target, args)
     path = args.notes or _notes_path(source.name, target.name)
-    *ignored_patterns, pattern = (
-        text.encode("utf-8", "surrogateescape") for text in args.match or ["*"]
-    )
+    patterns = _patterns(args.match)
 
     notes = Notes(path, source.name, target.name)
     try:
         copy = _Copy(source, target, notes, replace=args.replace)
         writes = SourceWrites(source, target)
-        copy.run(pattern, writes)
-        report_target_only(source, target, notes, copy.report, pattern)
+        copy.run(patterns, writes)
+        report_target_only(source, target, notes, copy.report, patterns)
         other_dbs = source.other_databases()
         if source.shares_server_with(target):
             other_dbs = [
                 name for name in other_dbs if name != f"db{target.url.database}"
             ]
         writes_warning = writes.warning(
-            is_whole_server=pattern == b"*" and not other_dbs
+            is_whole_server=patterns == _ALL_KEYS and not other_dbs
         )
     except FatalError as error:
         msg = f"{error}; run the same command to resume"
@@ -172,15 +175,25 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
         notes.close()
 
     report = copy.report
-    for other in ignored_patterns:
-        if other != pattern:
-            report.warn(b"--match " + other, _IGNORED_MATCH)
-
     print(f"{report.line() or 'no keys'}; notes for the next run are in {path}")
     if other_dbs:
         print(f"other databases of {source.name}, not copied: {', '.join(other_dbs)}")
+    overlooks_databases = bool(other_dbs) and not source.url.names_database
+    if overlooks_databases:
+        print(f"warning: {_NAME_A_DATABASE}")
     _print_problems(report, writes_warning)
-    return 0 if report.is_whole else 1
+    if not report.is_whole:
+        return 1
+
+    # A copy within one server can never rule out writes, so its warning does not count.
+    may_lack_writes = bool(writes_warning) and not source.shares_server_with(target)
+    return _EXIT_NOT_FINAL if may_lack_writes or overlooks_databases else 0
+
+
+def _patterns(texts: Sequence[str] | None) -> Sequence[bytes]:
+    if not texts or "*" in texts:
+        return _ALL_KEYS
+    return [text.encode("utf-8", "surrogateescape") for text in dict.fromkeys(texts)]
 
 
 def _print_problems(report: Report, writes_warning: str) -> None:
@@ -219,20 +232,20 @@ class _Copy:
         self._between_redis = not (source.is_felixresp or target.is_felixresp)
         self._paged_types = () if self._between_redis else COLLECTIONS
 
-    def run(self, pattern: bytes, writes: SourceWrites) -> None:
-        if pattern == b"*":
+    def run(self, patterns: Sequence[bytes], writes: SourceWrites) -> None:
+        if patterns == _ALL_KEYS:
             ends = self._source, self._target
             copy_libraries(*ends, self._notes, self.report, replace=self._replace)
             copy_scripts(*ends, self.report)
 
-        for page in key_pages(self._source, pattern):
+        for page in key_pages(self._source, patterns):
             if changed := self._changed(page):
                 self._copy_keys(changed)
             writes.poll()
 
         # Delete the keys that an earlier run copied and the source no longer has.
         for unseen in self._notes.unseen():
-            keys = [key for key in unseen if matches(pattern, key)]
+            keys = [key for key in unseen if matches_any(patterns, key)]
             types = self._types(self._source, keys)
             deleted = [key for key, kind in types.items() if kind == b"none"]
             self._delete(deleted, "deleted in the source, but modified in the target")

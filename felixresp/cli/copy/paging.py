@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from felixresp.commands.glob import matches
 from felixresp.tools.queries.endpoint import Endpoint
 
 Entry = tuple[bytes, Sequence[bytes]]
@@ -21,8 +22,22 @@ def next_count(count: int, size_bytes: int) -> int:
     return max(min(fitting, count * 8, PAGE_MAX), 1)
 
 
-def key_pages(endpoint: Endpoint, pattern: bytes) -> Iterator[Sequence[bytes]]:
-    """Yield the keys that match. A key may be in two pages. Raises ReplyError."""
+def matches_any(patterns: Sequence[bytes], key: bytes) -> bool:
+    return any(matches(pattern, key) for pattern in patterns)
+
+
+def key_pages(
+    endpoint: Endpoint, patterns: Sequence[bytes]
+) -> Iterator[Sequence[bytes]]:
+    """Yield the keys that match any of the patterns. SCAN may put a key in two pages.
+    Raises ReplyError."""
+    for at, pattern in enumerate(patterns):
+        earlier = patterns[:at]
+        for page in _scan(endpoint, pattern):
+            yield [key for key in page if not matches_any(earlier, key)]
+
+
+def _scan(endpoint: Endpoint, pattern: bytes) -> Iterator[Sequence[bytes]]:
     cursor = b""
     while cursor != b"0":
         request = "SCAN", cursor or 0, "MATCH", pattern, "COUNT", _SCAN_COUNT

@@ -6,6 +6,8 @@ reports them, and deletes none.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from felixresp.cli.copy.notes import Notes
 from felixresp.cli.copy.paging import key_pages
 from felixresp.cli.output.progress import SHOWN_MAX, Report
@@ -21,13 +23,17 @@ _UNCHECKED = "in the target, and the source refuses to say whether it has them"
 
 
 def report_target_only(
-    source: Endpoint, target: Endpoint, notes: Notes, report: Report, pattern: bytes
+    source: Endpoint,
+    target: Endpoint,
+    notes: Notes,
+    report: Report,
+    patterns: Sequence[bytes],
 ) -> None:
     """Warn of the keys that only the target has. Call this after the copy, which has
     dealt with every key that has a note."""
     found: set[bytes] = set()  # SCAN may list a key twice.
     try:
-        for page in key_pages(target, pattern):
+        for page in key_pages(target, patterns):
             keys = sorted(notes.not_noted(page) - found)
             types = source.ask_all([("TYPE", key) for key in keys])
             for key, kind in zip(keys, types, strict=True):

@@ -257,7 +257,11 @@ def test_a_user_copies_what_its_rights_allow_and_the_rest_is_named(
     for _ in range(2):
         copy()
         assert set(re.findall("^skipped (.*?): ", copy.left, re.MULTILINE)) == left
-        assert copy.status == bool(left)
+        # Without INFO on the source, the copy cannot rule out writes.
+        if side == 0 and "-@dangerous" in rules:
+            assert copy.status == 3
+        else:
+            assert copy.status == bool(left)
     expected = {k: v for k, v in describe(source).items() if k.decode() not in left}
     assert describe(target) == expected
 

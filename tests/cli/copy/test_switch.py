@@ -34,6 +34,7 @@ FIRST, SWITCH, BACK = (
     "".join(PAGE.blocks("sh", heading))
     for heading in ("Copy while Redis runs", "Switch", "Move back")
 )
+OR_NOT_FINAL = " || test $? = 3"
 WORKERS, PRODUCERS = 3, 2
 DOWN_AFTER_MS = 500
 ENOUGH = 50  # So many jobs are to be done before and after each switch.
@@ -120,7 +121,8 @@ class Operator:
     def run(self, block: str) -> None:
         data = self._directory / "felixresp"
         for line in block.splitlines():
-            words = re.sub(r"2?63\d\d", lambda found: self.ports[found[0]], line)
+            words, is_live, _ = line.partition(OR_NOT_FINAL)
+            words = re.sub(r"2?63\d\d", lambda found: self.ports[found[0]], words)
             words = words.replace("@redis.example", f":secret@{HOST}")
             command = shlex.split(words.replace("/var/lib/felixresp", str(data)))
             if command[:2] == ["felixresp", "--port"]:
@@ -135,7 +137,8 @@ class Operator:
                     done = subprocess.run(
                         command, capture_output=True, text=True, check=False
                     )
-            assert done.returncode == 0, (line, done.stdout, done.stderr)
+            accepted = (0, 3) if is_live else (0,)
+            assert done.returncode in accepted, (line, done.stdout, done.stderr)
             self.printed = done.stdout
             if command[3:] == ["SHUTDOWN"] and command[2] in self._started:
                 self._started[command[2]].process.wait()
@@ -207,11 +210,11 @@ def test_a_pattern_or_a_database_limits_the_copy(tmp_path):
         old = stack.enter_context(ServerProcess.start_redis(tmp_path))
         new = stack.enter_context(ServerProcess.start(tmp_path / "new"))
         operator = Operator(tmp_path, old.port, new.port, stack)
-        for database, key in (0, "jobs"), (0, "cache"), (1, "result"):
-            with Redis(HOST, old.port, database) as client:
-                client.set(key, 1)
 
+        Raw(old)("MSET", "jobs", 1, "cache", 1)
         operator.run(*PAGE.blocks("sh", "Copy keys between servers"))
+        with Redis(HOST, old.port, 1) as client:
+            client.set("result", 1)
         operator.run(*PAGE.blocks("sh", "Move Celery or BullMQ"))
 
         for database, key in (0, b"jobs"), (1, b"result"):
@@ -227,7 +230,7 @@ def test_work_moves_back_to_redis(tmp_path: Path) -> None:
         redis = stack.enter_context(ServerProcess.start_redis(tmp_path))
         operator = Operator(tmp_path, felixresp.port, redis.port, stack)
         with under_load(felixresp.port) as workload:
-            operator.run(BACK.splitlines()[1])
+            operator.run(BACK.splitlines()[1] + OR_NOT_FINAL)
             workload.wait_for_more()
             operator.run(BACK)
         check(workload)

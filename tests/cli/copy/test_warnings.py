@@ -28,6 +28,7 @@ pytestmark = pytest.mark.slow(everywhere=True)
 
 SOURCES = routes((FELIXRESP, FELIXRESP), (REDIS, FELIXRESP), (NEW, FELIXRESP))
 HOUR_MS = 3_600_000
+NOT_FINAL = 3
 
 
 @pytest.fixture
@@ -38,9 +39,9 @@ def during(monkeypatch):
     )
 
 
-def warnings(copy, *flags):
+def warnings(copy, *flags, status=0):
     copy(*flags)
-    assert copy.status == 0
+    assert copy.status == status
     return re.findall("^warning: (.*)", copy.output, re.MULTILINE)
 
 
@@ -64,14 +65,15 @@ def test_writes_to_the_source_are_reported(kinds, save, pair, during, tmp_path):
         ("EVAL", "redis.call('INCR', KEYS[1])", 1, "count"),
     ):
         during(lambda write=write: ask.pipeline([write, *save]))
-        [line] = warnings(copy)
+        [line] = warnings(copy, status=NOT_FINAL)
         assert line.startswith(f"{source.url} took writes during this run:")
 
-    assert "to these keys or to others" in warnings(copy, "--match", "jobs")[0]
+    [line] = warnings(copy, "--match", "jobs", status=NOT_FINAL)
+    assert "to these keys or to others" in line
     take = "XREADGROUP", "GROUP", "workers", "bob", "STREAMS", "jobs", ">"
     ask("XADD", "jobs", "*", "a", 1)
     during(lambda: ask.pipeline([take, *save]))
-    assert "took writes" in warnings(copy)[0]
+    assert "took writes" in warnings(copy, status=NOT_FINAL)[0]
 
 
 @SOURCES
@@ -129,7 +131,7 @@ def test_it_says_when_it_cannot_tell(kinds, case, pair, during, tmp_path):
     restrict(copy, 0, source, f"~* +@all {rule}")
     during(lambda: Raw(source)(event))
 
-    [line] = warnings(copy)
+    [line] = warnings(copy, status=NOT_FINAL)
 
     assert line.startswith("cannot tell")
     assert reason in line
@@ -148,7 +150,8 @@ def test_its_own_writes_are_not_taken_for_a_producer(pair, tmp_path):
 def test_a_replica_without_its_primary_does_not_pass_for_quiet(pair, tmp_path):
     _, target = pair(FELIXRESP, FELIXRESP)
     with launch(REDIS, tmp_path, "--replicaof", HOST, str(free_port())) as replica:
-        assert "lost its primary" in warnings(Copier(tmp_path, replica, target))[0]
+        [line] = warnings(Copier(tmp_path, replica, target), status=NOT_FINAL)
+        assert "lost its primary" in line
 
 
 @routes((FELIXRESP, FELIXRESP), (FELIXRESP, REDIS), (REDIS, FELIXRESP))
@@ -190,16 +193,46 @@ def test_a_refused_search_of_the_target_is_reported(side, rules, said, pair, tmp
     assert said in warnings(copy)[0]
 
 
-def test_a_dropped_pattern_is_named(pair, tmp_path):
+@routes((FELIXRESP, FELIXRESP), (REDIS, FELIXRESP))
+def test_every_pattern_counts_and_each_key_once(kinds, pair, tmp_path):
+    source, target = pair(*kinds)
+    Raw(source)("MSET", "a1", 1, "a2", 1, "b1", 1, "b2", 1, "c", 1)
+    copy = Copier(tmp_path, source, target)
+    flags = [f"--match={pattern}" for pattern in ("a*", "*1", "a*")]
+
+    assert copy(*flags)["keys"] == 3
+    assert copy.status == 0
+    assert sorted(Raw(target)("KEYS", "*")) == [b"a1", b"a2", b"b1"]
+
+    Raw(source)("DEL", "a2", "b1")
+    Raw(target)("MSET", "a3", 1, "c1", 1, "theirs", 1)
+    [line] = warnings(copy, *flags)
+    assert line.startswith("a3, c1: only in the target")
+    assert Raw(target)("EXISTS", "a2", "b1") == 0
+
+
+@routes((FELIXRESP, FELIXRESP), (REDIS, FELIXRESP))
+@pytest.mark.parametrize("flags", [[], ["--match=jobs"]])
+def test_other_databases_count_unless_the_url_names_one(kinds, flags, pair, tmp_path):
+    source, target = pair(*kinds)
+    Raw(source).pipeline([("XADD", "jobs", "*", "a", 1), ("MOVE", "jobs", 1)])
+    copy = Copier(tmp_path, source, target)
+
+    [line] = warnings(copy, *flags, status=NOT_FINAL)
+    assert "names no database" in line
+
+    for database in "/0", "?db=0", "/1":
+        copy.urls[0] = source.url + database
+        assert warnings(copy, *flags) == []
+
+
+def test_a_skipped_key_outranks_writes(pair, during, tmp_path):
     source, target = pair(FELIXRESP, FELIXRESP)
-    Raw(source)("MSET", "a", 1, "b", 1, "c", 1)
+    Raw(source)("SET", "a", 1)
+    Raw(target)("SET", "a", 2)
+    during(lambda: Raw(source)("SET", "b", 1))
 
-    [line] = warnings(
-        Copier(tmp_path, source, target), *(f"--match={p}" for p in "acbc")
-    )
-
-    assert line.startswith("--match a, --match b: ignored")
-    assert Raw(target)("KEYS", "*") == [b"c"]
+    assert "took writes" in warnings(Copier(tmp_path, source, target), status=1)[0]
 
 
 def copy_in_mode_redis(source, target, directory):
