@@ -79,6 +79,48 @@ def test_without_the_loop_retries_are_quick_and_have_a_reason(clock, worker):
     assert dead_letters(worker["r"])[0]["reason"] == "OSError('no disk')"
 
 
+def run_all(worker):
+    while jobs := worker["poll"]():
+        worker["handle"](*jobs[0])
+
+
+def test_jobs_that_failed_between_the_deploy_and_the_switch_run_again(clock, worker):
+    clock.driver.script("XGROUP CONFIG SET jobs workers mode redis")
+    without_loop, _ = PAGE.blocks("python", "Remove the recovery loop")
+    exec(without_loop, worker)
+    worker["videos"].encode.side_effect = [OSError("no disk"), None]
+    run_all(worker)
+
+    clock.driver.script(typed(PAGE, "Remove the recovery loop"))
+    clock.advance(10 * MINUTE_MS)
+    run_all(worker)
+
+    assert worker["videos"].encode.call_count == 2
+
+
+def test_without_the_loop_an_outage_makes_few_dead_letters(clock, worker):
+    clock.driver.script(typed(PAGE, "Remove the recovery loop"))
+    PAGE.run("Remove the recovery loop", worker, NO_SERVER)
+    worker["videos"].encode.side_effect = OSError("the database is down")
+
+    for _ in range(240):
+        clock.driver.script("XADD jobs * file a")
+        run_all(worker)
+        clock.advance(5000)
+
+    assert len(dead_letters(worker["r"])) <= 10
+
+
+def test_the_last_step_changes_the_mode_of_new_groups_only(clock):
+    clock.driver.script("CONFIG SET group-mode redis\nXGROUP CREATE s old 0 MKSTREAM")
+
+    clock.driver.script(typed(PAGE, "Finish the move"))
+    clock.driver.script("XGROUP CREATE s new 0")
+
+    groups = clock.driver.keyspace.stream(0, b"s").groups
+    assert (groups[b"old"].mode.name, groups[b"new"].mode.name) == ("redis", "lease")
+
+
 def test_with_twice_the_timeout_the_loop_gets_every_retry(clock, worker):
     *_, configure = typed(PAGE, "Keep your own dead-letter handling").splitlines()
     clock.driver.script(configure)

@@ -228,11 +228,13 @@ class GroupStatus:
     def last_recovery_ms(self) -> int:
         """When a worker's recovery loop last sent a command; 0 for never.
 
-        It is also 0 for a group with keys, priorities or other delivery limits. Such a
-        group's workers were written for claims that expire, so they have no such loop:
-        Celery's, for example, send CLAIM only to get the delivery counts.
+        It is also 0 for a group with keys or priorities. Such a group's workers were
+        written for claims that expire, so they have no such loop: Celery's, for
+        example, send CLAIM only to get the delivery counts.
         """
-        return self.group.activity.last_recovery_ms if self.group.limits is None else 0
+        limits = self.group.limits
+        has_lanes = limits is not None and limits.has_lanes
+        return 0 if has_lanes else self.group.activity.last_recovery_ms
 
     def find_joint_death(self) -> int:
         """Set ``joint_death``, and return the cost: the most dead letters searched."""
