@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from felixresp.diagnosis.notes import backlog_time, long_delays, side_notes
+from felixresp.diagnosis.notes import (
+    abandoned_jobs,
+    backlog_time,
+    long_delays,
+    side_notes,
+)
 from felixresp.diagnosis.overview import Group, Stream, UnlistedGroup
 from felixresp.diagnosis.queues import affected, as_group, share
 from felixresp.diagnosis.states import badge
@@ -135,6 +140,10 @@ def _cap(_stream: Stream, group: Group, now: int) -> str:
     return f"{jobs}, the max-in-flight limit.{oldest if group.oldest else ''}"
 
 
+def _abandoned(_stream: Stream, group: Group, _now: int) -> str:
+    return abandoned_jobs(group)
+
+
 def _dying(_stream: Stream, group: Group, _now: int) -> str:
     return f"{counted(group.dead_hour, 'dead letter')} in the last hour."
 
@@ -167,6 +176,7 @@ _SENTENCES: _Sentences = {
     "nogroup": _no_group,
     "overdue": _overdue,
     "late": _late,
+    "abandoned": _abandoned,
     "overfull": _overfull,
     "dying": _dying,
     "failing": _retrying,

@@ -71,6 +71,7 @@ BADGES: Mapping[str, Badge] = {
     "late": Badge(Severity.WARN, "Late", NextStep.WHY, "waiting"),
     "behind": Badge(Severity.WARN, "Falling behind", NextStep.WHY, "waiting"),
     "cap": Badge(Severity.WARN, "At limit", NextStep.WORKERS, "running"),
+    "abandoned": Badge(Severity.WARN, "Jobs abandoned", NextStep.WORKERS, "running"),
     "overfull": Badge(Severity.WARN, "DLQ over limit", NextStep.LETTERS, "dead"),
     "dying": Badge(
         Severity.WARN,

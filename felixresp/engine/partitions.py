@@ -6,7 +6,7 @@ from __future__ import annotations
 LONG_WAIT_MS = 600_000
 _RETRYING_MIN = 10
 # The states of a group that do not explain why its jobs wait.
-_DELIVERING = "overfull", "dying", "failing", "runs", "idle"
+_DELIVERING = "abandoned", "overfull", "dying", "failing", "runs", "idle"
 
 
 def queue_state(

@@ -33,7 +33,7 @@ FIELDS = {
         cursor head tail pending-above-cursor blocked-by waits-for id state present
         attempts deliveries first-delivered consumer user until last-reason history
         consumer began lasted ended reason key behind renewed died-together
-        advised-backoff key-paused retention held-by group id
+        advised-backoff key-paused disconnected retention held-by group id
         state""",
     "XOVERVIEW": """
         now streams states matching waiting in-work oldest added-rate finished-rate
@@ -45,7 +45,7 @@ FIELDS = {
         ran-twice advised-timeout mode last-recovery failing-deliveries died-together
         advised-backoff first-wait overdue-run backlog-time late-ms failing-ms
         also-blocked-by keys-blocked-by lapsed has-suspects has-keys unseen paused-keys
-        paused-jobs paused-waiting paused-retrying largest-paused trimmed-hour
+        paused-jobs paused-waiting paused-retrying largest-paused trimmed-hour abandoned
         group-count scheduled next-due cron-schedules retention held-by group id state
         due-field unique-field max-backlog first-wait overdue-run backlog-full scheduled
         first-wait overdue-run paused-keys paused-jobs unexpected-wait trimmed-hour

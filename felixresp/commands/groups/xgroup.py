@@ -413,6 +413,10 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
 
     letter = group.dead_letters.listed.get(id_)
     death = NO_JOINT_DEATH if letter is None else joint_death_of(group, letter)
+
+    # A claim that never expires outlasts its worker, so the job may not be running.
+    holder = group.consumers.get(found.consumer) if found.held_since_ms else None
+    is_disconnected = not (group.mode.leases or holder is None or holder.is_connected)
     return [
         (b"id", format_id(id_)),
         (b"state", state),
@@ -431,6 +435,7 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
         (b"died-together", death.jobs),
         (b"advised-backoff", advised_backoff(group, death)),
         (b"key-paused", int(is_key_paused(group, lane_key(key)))),
+        (b"disconnected", int(is_disconnected)),
     ]
 
 

@@ -36,6 +36,7 @@ NEEDS_LOOK = (
     "overdue",
     "failing",
     "overfull",
+    "abandoned",
     "late",
 )
 

@@ -9,7 +9,7 @@ import random
 from collections import Counter, deque
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
-from itertools import chain, count
+from itertools import count
 
 from .jobs import TIMEOUT_MS, Jobs, numbers
 
@@ -111,7 +111,8 @@ class Fleet(Jobs):
         """Return the modes that were advised."""
         advised = {key: self.advice(key).settings for key in self.library.keys}
         for key, settings in advised.items():
-            self.send(f"XGROUP CONFIG SET {key} g {' '.join(chain(*settings.items()))}")
+            words = " ".join(f'{name} "{value}"' for name, value in settings.items())
+            self.send(f"XGROUP CONFIG SET {key} g {words}")
         return {settings["mode"] for settings in advised.values()}
 
     def start(self, activity, after_ms=0):

@@ -133,6 +133,13 @@ def cap(tools):
     Stage(tools, "max-in-flight 2").poll(2)
 
 
+def abandoned(tools):
+    stage = Stage(tools, "mode redis")
+    tools.ask("XREADGROUP GROUP g w STREAMS s >")
+    tools.ask("RESET")  # This detaches the consumer, as a disconnect does.
+    stage.wait(HOUR_MS)
+
+
 def overfull(tools):
     Stage(tools, "max-dead-letters 1 dead-letters-full keep").nack("FATAL", count=2)
 
@@ -191,6 +198,18 @@ def test_each_state_has_the_same_sentence_and_remedies_everywhere(tools, state):
         for text in said:
             assert timeless(purpose) in text
             assert timeless(command) in text
+
+
+def test_no_tool_says_that_a_dead_worker_runs_its_jobs(tools):
+    abandoned(tools)
+    id_ = tools.ask("XPENDING s g")["min"].decode()
+    job_page = tools.page(f"/entry?key=s&group=g&id={id_}").text
+
+    assert all("needs attention" in line for line in headlines(tools, 3))
+    assert "(3 abandoned, 0 workers)" in doctor(tools, "s")[0]
+    for text in (*details(tools), tools.call(f"explain s g {id_}"), job_page):
+        assert "is not connected" in text
+        assert not re.search("running on w|w has been running", text, re.IGNORECASE)
 
 
 def test_a_limit_that_the_state_hides_is_named_and_can_be_raised(tools):

@@ -79,6 +79,7 @@ def group_row(ctx: Context, status: GroupStatus, now_ms: int) -> Iterator[_Pair]
     yield b"unseen", lanes.unseen
     yield from _paused_keys(status.paused_keys)
     yield b"trimmed-hour", status.trimmed_hour
+    yield b"abandoned", status.abandoned
 
 
 def _delays(status: GroupStatus, now_ms: int) -> Iterator[_Pair]:

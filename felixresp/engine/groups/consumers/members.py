@@ -191,6 +191,7 @@ def detach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
         if group.reserved.get(id_) == client_id:
             group.unreserve([id_])
     attachment.end()
+    member.consumer.disconnected_ms = now_ms
 
     if group.mode.leases and not member.connections:
         _set_disconnected(group, member, now_ms)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.dlq.limit import blocks_at_limit, is_overfull
 from felixresp.engine.groups.lanes.reports import first_passed_over
+from felixresp.engine.groups.stats.abandoned import count_abandoned
 from felixresp.engine.groups.stats.first_wait import (
     may_have_retry_waits,
     waits_since_ms,
@@ -54,12 +55,13 @@ class State(IntEnum):
     LATE = 6  # A job has waited for its first delivery for longer than late-ms.
     BEHIND = 7  # Entries are added faster than they are finished.
     CAP = 8  # At max-in-flight, with entries waiting.
-    OVERFULL = 9  # The group goes on beyond max-dead-letters.
-    DYING = 10  # Entries were dead-lettered within the last hour.
-    FAILING = 11  # An entry keeps failing and is still retried, or jobs run twice.
-    PAUSED = 12
-    RUNS = 13
-    IDLE = 14
+    ABANDONED = 9  # In mode redis, dead workers hold entries that nothing recovers.
+    OVERFULL = 10  # The group goes on beyond max-dead-letters.
+    DYING = 11  # Entries were dead-lettered within the last hour.
+    FAILING = 12  # An entry keeps failing and is still retried, or jobs run twice.
+    PAUSED = 13
+    RUNS = 14
+    IDLE = 15
 
 
 STATES: Final = {state: state.name.lower().encode() for state in State}
@@ -103,6 +105,7 @@ class GroupStatus:
 
     __slots__ = (
         "_now_ms",
+        "abandoned",
         "consumers",
         "dead_hour",
         "dead_letters",
@@ -175,12 +178,19 @@ class GroupStatus:
         rates, done = group.ledger.rates, group.activity.finished_since_sample
         self.finished_rate = rates.per_second(group.number, done, now_ms)
 
+        self._find_troubled_jobs(group, now_ms)
+        self.joint_death = NO_JOINT_DEATH  # find_joint_death() sets this field.
+        self.state = self._find_state(now_ms)
+
+    def _find_troubled_jobs(self, group: Group, now_ms: int) -> None:
+        """Find the jobs that run long, are abandoned, keep failing or ran twice."""
         longest = longest_run(group) if self.in_progress else (0, 0)
         self.longest_id, self.longest_ms = longest
         self.overdue_run_ms = 0  # The longest run, if it has reached overdue-ms.
         overdue_ms = group.settings.group_overdue_ms
         if self.longest_id and 0 < overdue_ms <= now_ms - self.longest_ms:
             self.overdue_run_ms = now_ms - self.longest_ms
+        self.abandoned = count_abandoned(group, now_ms) if self.in_progress else 0
 
         self.failing_id, self.failing_deliveries = refetched_job(group), 0
         if self.failing_id:
@@ -190,9 +200,6 @@ class GroupStatus:
             self.failing_id, self.failing_ms = find_failing_job(group, now_ms)
         duplicates = group.activity.duplicates
         self.ran_twice = 0 if duplicates is None else duplicates.count(group, now_ms)
-
-        self.joint_death = NO_JOINT_DEATH  # find_joint_death() sets this field.
-        self.state = self._find_state(now_ms)
 
     @property
     def name(self) -> bytes:
@@ -308,6 +315,8 @@ class GroupStatus:
 
     def _find_state(self, now_ms: int) -> State:
         problem = self._find_problem(now_ms)
+        if problem is None and self.abandoned:
+            problem = State.ABANDONED
         if problem is not None:
             return problem
 

@@ -93,6 +93,8 @@ def _headline(
         return f"Dead after {counted(story.attempts, 'attempt')}{since}"
     if label == "Waiting" and "paused" in group.blocked_by:
         return "Waiting, because the queue is paused"
+    if label == "Running" and story.disconnected:
+        return f"Held by {printable(story.consumer)}, which is not connected"
 
     return {
         "Scheduled": f"Due {when}",
