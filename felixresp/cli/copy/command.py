@@ -31,7 +31,7 @@ from felixresp.cli.copy.stream_info import StreamFacts, is_untouched, read_facts
 from felixresp.cli.copy.target_only import report_target_only
 from felixresp.cli.copy.unchanged import unchanged
 from felixresp.cli.copy.value_copy import ValueCopy, read_fingerprints
-from felixresp.cli.failures import Parser, fail
+from felixresp.cli.failures import EXIT_INCOMPLETE, Parser, fail
 from felixresp.cli.output.progress import Report
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.shards import ask_down_shards, down_text
@@ -52,7 +52,6 @@ _EPILOG = (
 ).format(*_PASSWORDS)
 _DUMP_MAX_BYTES = 64 * 2**20  # A larger DUMP would stall the source.
 _ALL_KEYS = (b"*",)
-_EXIT_NOT_FINAL = 3
 _NAME_A_DATABASE = (
     "the source's URL names no database, and only db0 was copied: run once for each"
     " database that you need, with /0, /1 and so on at the end of both URLs"
@@ -187,7 +186,7 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
 
     # A copy within one server can never rule out writes, so its warning does not count.
     may_lack_writes = bool(writes_warning) and not source.shares_server_with(target)
-    return _EXIT_NOT_FINAL if may_lack_writes or overlooks_databases else 0
+    return EXIT_INCOMPLETE if may_lack_writes or overlooks_databases else 0
 
 
 def _patterns(texts: Sequence[str] | None) -> Sequence[bytes]:

@@ -17,7 +17,6 @@ from itertools import accumulate, takewhile
 from operator import attrgetter
 from typing import Any
 
-from felixresp.config import Settings
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.dlq.dead_letters import ids_of
 from felixresp.engine.groups.group import Group
@@ -28,7 +27,6 @@ from felixresp.engine.streams.cache import require_resident
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.releases import Releases, Spared
 from felixresp.engine.streams.stream import Stream
-from felixresp.engine.streams.stream_settings import LIMITS
 from felixresp.engine.streams.trimming import (
     Trim,
     count_spared,
@@ -45,15 +43,6 @@ _last, _live = attrgetter("last"), attrgetter("live")
 # Calls a function. If that raises NotResident, loads what is missing and calls it
 # again.
 AtOnce = Callable[[Callable[[], Any]], Any]
-
-
-def keeps_dead_letters(stream: Stream, server: Settings) -> bool:
-    """Whether the user has chosen no retention that decides what a trim removes."""
-    own = stream.settings
-    is_auto = own.retention == LIMITS and not own.explicit_limits
-    # A stream that 0.4.0 stored has AUTO even if it was created under
-    # ``stream-retention limits``, so check the server's setting too.
-    return is_auto and server.stream_retention != LIMITS
 
 
 def may_spare(stream: Stream) -> bool:

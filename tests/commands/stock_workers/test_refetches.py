@@ -34,6 +34,7 @@ def test_only_the_first_job_pays_once_in_each_timeout(fetch):
 
     repeat(jobs, fetch, 1)
     assert (jobs.show("XDLQ LEN s g"), attempts(jobs, 2, 3)) == (1, [1, 1])
+    assert "'reclaim'" in str(jobs.show("XEXPLAIN s g 1"))
 
 
 @each_fetch

@@ -206,7 +206,7 @@ def history(group: Group, ask: Ask, after: int) -> list[tuple[int, bytes | None]
             costs = True
         restarted = is_first = False  # only the first entry pays for those
         if costs and group.spent(id_):
-            group.bury(id_, ask.now_ms, b"takeover")
+            group.bury(id_, ask.now_ms, b"reclaim")
             group.charged_ms[ask.member] = ask.now_ms
             continue
         if not (
@@ -292,7 +292,7 @@ def claim(group: Group, ask: Ask, ids: list[int]) -> list[int]:
         free = (ask.just_id or own) and not pays
         is_first = False
         if not free and ask.retry_count is None and group.spent(id_):
-            group.bury(id_, ask.now_ms, b"takeover")
+            group.bury(id_, ask.now_ms, b"reclaim" if own else b"takeover")
             continue
         if own:
             _claim_own(group, ask, item)

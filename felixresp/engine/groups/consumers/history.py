@@ -194,7 +194,9 @@ def _record_read(
     So the workers that held the entry earlier are forgotten, and get no credit for its
     ack.
     """
-    finish_deleted_and_dead(group, (), letters_for(group, plan.dead, now_ms))
+    finish_deleted_and_dead(
+        group, (), letters_for(group, plan.dead, now_ms), b"reclaim"
+    )
 
     for (claim, charge), tallies in plan.held.items():
         handout = renew(group, member, claim, tallies, now_ms, now_ms)
