@@ -6,7 +6,8 @@ from random import Random
 
 import pytest
 
-from felixresp.engine.groups.sparing import SparingTrim
+from felixresp.commands import fast_path
+from felixresp.commands.context import FALLBACK
 from felixresp.engine.groups.stored.eviction import evict
 from felixresp.engine.keys.events import events
 from felixresp.storage.formats.codec import encode_changes
@@ -104,16 +105,17 @@ def test_a_rejected_job_is_kept_except_in_mode_redis(driver, trim, mode, is_kept
 
 
 @pytest.mark.parametrize("dead", [range(1, 3001), range(1, 3001, 3)], ids=str)
-def test_old_letters_cause_no_more_trims_by_xadd(driver, monkeypatch, dead):
+def test_behind_old_letters_xadd_takes_its_fast_path_until_a_trim_is_due(driver, dead):
     fill(driver, 3000, dead)
     driver.script("XTRIM s MAXLEN 0")
-    runs, run = [], SparingTrim.run
-    monkeypatch.setattr(SparingTrim, "run", lambda *args: runs.append(run(*args)))
+    request, trims = b"XADD s MAXLEN ~ 30 * f v".split(), 0
 
     for _ in range(300):
-        driver.script("XADD s MAXLEN ~ 30 * f v")
+        if fast_path.xadd(driver.context(), request) is FALLBACK:
+            driver.run(request)
+            trims += 1
 
-    assert runs == [3] * 90
+    assert trims == 90
     assert driver.show("XLEN s") == len(dead) + 30
 
 
@@ -161,18 +163,13 @@ def test_nodes_behind_a_letter_are_dropped_unread_and_together(driver):
     assert len(encode_changes(driver.changes)) < 26 * 100
 
 
-def test_later_trims_look_only_at_what_has_changed(driver, monkeypatch):
+def test_later_trims_look_only_at_what_has_changed(driver):
     fill(driver, 300, dead=range(1, 290, 2))
     driver.chill(b"s")
     driver.script("XTRIM s MAXLEN 9")
     assert len(driver.server.loaded) <= 2
-    seen, letters = [], SparingTrim._letters
-
-    def watched(*args):
-        seen.extend(letters(*args))
-        return letters(*args)
-
-    monkeypatch.setattr(SparingTrim, "_letters", watched)
+    driver.chill(b"s")
+    driver.server.loaded.clear()
     driver.script("XDLQ DISCARD s g 7-0")
 
     assert [driver.show("XTRIM s MAXLEN ~ 0 LIMIT 3") for _ in range(5)] == [
@@ -182,7 +179,8 @@ def test_later_trims_look_only_at_what_has_changed(driver, monkeypatch):
         1,
         0,
     ]
-    assert seen == [9 << 64]
+    read = {node.first >> 64 for one in driver.server.loaded for node in one.nodes}
+    assert {first for first in read if first < 289} == {7}
 
 
 @pytest.mark.parametrize("mode", ["lease", "redis"])
