@@ -22,7 +22,7 @@ from felixresp.cli.copy.collection_pages import (
     is_as_noted,
     read_collections,
 )
-from felixresp.cli.copy.notes import CHANGED, Note, Notes
+from felixresp.cli.copy.notes import CHANGED, Note, Notes, without_database_0
 from felixresp.cli.copy.paging import key_pages, matches_any
 from felixresp.cli.copy.script_copy import copy_libraries, copy_scripts
 from felixresp.cli.copy.source_writes import SourceWrites
@@ -147,10 +147,11 @@ def _check_servers(
 
 def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
     _check_servers(source, target, args)
-    path = args.notes or _notes_path(source.name, target.name)
+    names = [without_database_0(server.name) for server in (source, target)]
+    path = args.notes or _notes_path(*names)
     patterns = _patterns(args.match)
 
-    notes = Notes(path, source.name, target.name)
+    notes = Notes(path, *names)
     try:
         copy = _Copy(source, target, notes, replace=args.replace)
         writes = SourceWrites(source, target)

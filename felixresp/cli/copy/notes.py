@@ -6,6 +6,7 @@ since. A key is noted before it is written, so an interrupted write is recorded 
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -39,6 +40,12 @@ class Note(NamedTuple):
     @property
     def half_done(self) -> bool:
         return not self.target
+
+
+def without_database_0(name: str) -> str:
+    """Return a server's name for the notes. With and without ``/0`` it must be the
+    same, since a user may add that between two runs."""
+    return re.sub(r"^(rediss?://[^/]*)/0?$", r"\1", name)
 
 
 class Notes:
@@ -78,7 +85,7 @@ class Notes:
 
         row = self._db.execute("SELECT * FROM run").fetchone()
         *servers, self._run = row
-        if servers != [source, target]:
+        if list(map(without_database_0, servers)) != [source, target]:
             msg = (
                 f"the notes in {self._path} are for a copy from {servers[0]} to"
                 f" {servers[1]}: name another file with --notes"

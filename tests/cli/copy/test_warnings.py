@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 
 from felixresp.cli.copy import command
+from felixresp.cli.copy.command import run as run_copy
 from felixresp.tools.queries.connection import Client, packed
 from tests.cli.copy.servers import (
     FELIXRESP,
@@ -224,6 +225,18 @@ def test_other_databases_count_unless_the_url_names_one(kinds, flags, pair, tmp_
     for database in "/0", "?db=0", "/1":
         copy.urls[0] = source.url + database
         assert warnings(copy, *flags) == []
+
+
+def test_a_run_with_database_0_continues_one_without(pair, tmp_path, monkeypatch):
+    source, target = pair(FELIXRESP, FELIXRESP)
+    monkeypatch.chdir(tmp_path)
+    Raw(source)("RPUSH", "jobs", "a")
+    assert run_copy([source.url, target.url]) == 0
+    Raw(source)("LPOP", "jobs")
+
+    assert run_copy([f"{source.url}/0", f"{target.url}/0"]) == 0
+
+    assert Raw(target)("EXISTS", "jobs") == 0
 
 
 def test_a_skipped_key_outranks_writes(pair, during, tmp_path):
