@@ -155,3 +155,16 @@ def test_the_dashboard_names_the_group(redis, reader):
     assert "billing would lose 12 unfinished" in question("cancel", ("which", "match"))
     assert "billing would lose 11 unfinished" in question("cancel", *ticked[:0:-1])
     assert "would lose" not in question("run", *ticked)
+
+
+def test_a_group_that_the_user_may_not_see_counts(redis, call, server):
+    create(redis)
+    fail(redis, KEYS[2], "send", 3, "down")
+    rules = "on", ">secret", "~*", "+@all", "group:*/workers"
+    redis.execute_command("ACL SETUSER", "team", "reset", *rules)
+    cancel = f"{CANCEL} --all --url {server.url.replace('//', '//team:secret@')}"
+    assert "Other groups" not in call(f"{cancel} --dry-run")
+    redis.xgroup_create(KEYS[2], "billing", 0)
+
+    assert "billing may lose 3 jobs" in call(f"{cancel} --yes", status=1)
+    assert "3 jobs cancelled." in call(f"{cancel} --yes --for-all-groups")

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
+from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import named
 from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.diagnosis.overview import Stream
@@ -25,6 +26,7 @@ class OtherGroups:
 
     def __init__(self, streams: Sequence[Stream], selection: Selection) -> None:
         # For each group that loses jobs, the numbers of "unfinished" and "dead" ones.
+        # Jobs are "unchecked" if the user may not look at the group.
         self.losses = defaultdict[bytes, Counter[str]](Counter)
         self._streams = {stream.key: stream for stream in streams}
         self._selection = selection
@@ -40,11 +42,16 @@ class OtherGroups:
                 yield self._count_losses(batch, group)
 
     def _find_groups(self, stream: Stream) -> RoundTrips[None]:
+        # XOVERVIEW lists only some groups if there are many, and none that the user's
+        # ACL rules hide.
         names = [group.name for group in stream.groups]
-        # XOVERVIEW lists only some of a stream's groups if it has many.
-        if len(names) < stream.group_count:
+        try:
             (rows,) = yield from ask(("XINFO", "GROUPS", stream.key))
             names = [named(row)["name"] for row in as_bytes(rows)]
+        except ReplyError as error:
+            if len(names) < stream.group_count or not _is_denied(error):
+                raise
+
         own = self._selection.group
         self._groups_by_key[stream.key] = [name for name in names if name != own]
 
@@ -56,7 +63,14 @@ class OtherGroups:
 
         ids = sorted(map(parse_id, batch.ids))
         for state in _NEEDED_STATES:
-            if count := (yield from self._count_in_state(batch.key, group, state, ids)):
+            try:
+                count = yield from self._count_in_state(batch.key, group, state, ids)
+            except ReplyError as error:
+                if not _is_denied(error):
+                    raise
+                self.losses[group]["unchecked"] += len(ids)
+                return
+            if count:
                 self.losses[group]["dead" if state == "dead" else "unfinished"] += count
 
     def _count_in_state(
@@ -79,3 +93,7 @@ class OtherGroups:
             beyond = [id_ for id_ in found if id_ > ids[-1]]
             self._next_ids[scan] = min(beyond, default=int(cursor, 16) or MAX_ID + 1)
         return count
+
+
+def _is_denied(error: ReplyError) -> bool:
+    return str(error).startswith("NOPERM")
