@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 from felixresp.commands.args import Args, entry_id, loose_id
@@ -190,7 +190,7 @@ def seek(ctx: Context, args: Args) -> Reply:
         raise CommandError(SYNTAX)
 
     is_rewind = group.mode.leases and is_replay(group, head)
-    if is_rewind:
+    if is_rewind or (group.mode.leases and _replays_quiet_time(ctx, group, args.argv)):
         _refuse_to_drop_jobs(group, head)
 
     try:
@@ -200,6 +200,15 @@ def seek(ctx: Context, args: Args) -> Reply:
     if is_rewind:
         log_action(ctx, "rewound", key, name)
     return OK
+
+
+def _replays_quiet_time(ctx: Context, group: Group, argv: Sequence[bytes]) -> bool:
+    """Whether a valid SEEK names a past time since which nothing was added, and the
+    group has read everything. Its position then stays, but it is meant to go back."""
+    last_id = group.stream.last_id
+    if argv[4].upper() != b"TIME" or group.head < last_id:
+        return False
+    return last_id >> 64 < int(argv[5]) < ctx.wall_ms
 
 
 def _refuse_to_drop_jobs(group: Group, head: EntryID) -> None:

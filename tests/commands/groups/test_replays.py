@@ -60,6 +60,15 @@ def test_what_is_allowed(lines, delivered):
     assert jobs.read("a") == delivered
 
 
+def test_a_replay_of_a_time_without_jobs_is_refused_too():
+    jobs = with_second_job(RETRYING)
+    jobs.read("a")
+    now_ms = jobs.driver.wall_ms
+
+    assert jobs.driver.error(f"XGROUP SEEK s g TIME {now_ms - 1}") == REFUSAL + OR_SETID
+    assert jobs.show(f"XGROUP SEEK s g TIME {now_ms}") == "OK"
+
+
 def test_a_dead_letter_ahead_does_not_make_a_skip_a_replay():
     jobs = with_second_job("XNACK s g FATAL IDS 1 2\nXGROUP SEEK s g EARLIEST")
 
