@@ -266,7 +266,7 @@ def _redeliver_without_backoff(group: Group, plan: _ExpiryPlan, now_ms: int) -> 
     redeliver_at_ms: dict[EntryID, int] = {}
     at_once: list[EntryID] = []
     for id_ in plan.to_redeliver:
-        if plan.is_failure and (delay := random_delay_ms(group, id_)):
+        if delay := _isolating_delay_ms(group, plan, id_):
             redeliver_at_ms[id_] = now_ms + delay
         else:
             at_once.append(id_)
@@ -275,6 +275,21 @@ def _redeliver_without_backoff(group: Group, plan: _ExpiryPlan, now_ms: int) -> 
         group.record(HandedBack(group, redeliver_at_ms, {}, now_ms, plan.outcome, b""))
     if at_once:
         group.record(Lapsed(group, tuple(at_once), now_ms, plan.outcome))
+
+
+def _isolating_delay_ms(group: Group, plan: _ExpiryPlan, id_: EntryID) -> int:
+    if plan.is_failure:
+        return random_delay_ms(group, id_, group.visibility_ms)
+
+    # A set disconnect-grace-ms has ended the claim, which uses an attempt too. Celery's
+    # workers, the ones that announce heartbeats, find their poison job themselves.
+    member = group.pending[id_].member
+    if (member and member.heartbeat_ms) or is_out_of_attempts(group, group.tally(id_)):
+        return 0
+    # A short grace period keeps the delays short. The default one is a third of the
+    # default visibility timeout.
+    timeout_ms = min(3 * group.settings.group_disconnect_grace_ms, group.visibility_ms)
+    return random_delay_ms(group, id_, timeout_ms)
 
 
 def _tell_circuit_breaker(

@@ -355,6 +355,7 @@ def test_the_history_of_an_entry_says_who_held_it_and_how_that_ended(
         "renewed": 0,
         "died-together": 0,
         "advised-backoff": "",
+        "disconnected": 0,
         "key-paused": 0,
     }
 

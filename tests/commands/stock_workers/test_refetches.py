@@ -59,6 +59,16 @@ def test_settings_make_the_fetches_free(fetch, settings):
     assert attempts(jobs, 1, 2, 3) == [1, 1, 1]
 
 
+@each_fetch
+def test_so_does_a_pause(fetch):
+    jobs = held()
+    jobs.send("XGROUP PAUSE s g")
+
+    repeat(jobs, fetch, 8)
+
+    assert attempts(jobs, 1, 2, 3) == [1, 1, 1]
+
+
 @pytest.mark.parametrize("heartbeat", [f"{CLAIM} JUSTID", "XCLAIM s g a 0 1 2 3"])
 def test_heartbeats_cost_nothing_then_or_later(heartbeat):
     jobs = held()

@@ -11,6 +11,10 @@ def expire(jobs):
     """Let the jobs expire, and return for how long the first is then delayed."""
     assert jobs.read("a")
     jobs.advance(jobs.group().visibility_ms)
+    return wait_for_the_first(jobs)
+
+
+def wait_for_the_first(jobs):
     until_ms = jobs.group().delayed_until(1 << 64)
     delay_ms = 0 if until_ms is None else until_ms - jobs.driver.now_ms
     jobs.advance(delay_ms)
@@ -86,3 +90,24 @@ def test_a_late_ack_finishes_a_delayed_job():
     jobs.advance(TIMEOUT_MS)
 
     assert (jobs.read("b"), jobs.show("XACK s g 1 2")) == ([], 2)
+
+
+@pytest.mark.parametrize(
+    ("grace_ms", "command", "longest_ms"),
+    [
+        (10_000, "PING", [1, 20_000, 40_000, 1]),
+        (100, "PING", [1, 200, 400, 1]),
+        (10_000, "XEXTEND s g 30000 IDS 1 9 CONSUMER a HEARTBEAT", [1, 1, 1, 1]),
+    ],
+)
+def test_a_set_grace_period_has_delays_in_proportion(grace_ms, command, longest_ms):
+    jobs, seen_ms = batch(settings=f"max-attempts 4 disconnect-grace-ms {grace_ms}"), []
+
+    for _ in range(4):
+        jobs.send(command)
+        assert jobs.read("a") + jobs.read("a") == [1, 2]
+        jobs.disconnect()
+        jobs.advance(grace_ms)
+        seen_ms.append(wait_for_the_first(jobs) + 1)
+
+    assert seen_ms == longest_ms

@@ -94,7 +94,7 @@ def counts_refetch(group: Group, item: Pending, now_ms: int) -> bool:
     """The first fetch of a worker's own job in each later timeout costs an attempt."""
     follows_timer = group.setting("claims-follow") == "timer"
     applies = group.isolates and group.number("max-attempts") and follows_timer
-    return bool(applies) and _is_new_timeout(group, item, now_ms)
+    return bool(applies) and not group.paused and _is_new_timeout(group, item, now_ms)
 
 
 def note_refetch(group: Group, item: Pending, now_ms: int) -> None:

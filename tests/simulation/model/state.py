@@ -254,7 +254,7 @@ class Group:
         for outcome in b"lapse", b"disconnect":
             ended = [id_ for id_ in due if outcomes[id_] == outcome]
             failed = [id_ for id_ in ended if self._lapse(id_, now_ms)]
-            delays = {id_: self._random_delay_ms(id_) for id_ in failed}
+            delays = {id_: self._random_delay_ms(id_, outcome) for id_ in failed}
             for id_ in failed:
                 self._retry(id_, now_ms, outcome, delays[id_])
 
@@ -290,19 +290,20 @@ class Group:
             item.last_until(min(now_ms + self.visibility_ms, latest_ms))
         elif id_ not in self.entries:
             self.skip(id_)
-        elif outcome == b"disconnect" and self.number("disconnect-grace-ms") >= 0:
-            item.tell(now_ms, outcome)
-            item.owe()
-        elif self.spent(id_):
+        elif self.spent(id_) and not self._is_set_grace(outcome):
             self.bury(id_, now_ms, outcome)
         else:
             return True
         return False
 
+    def _is_set_grace(self, outcome: bytes) -> bool:
+        """Such an end has no lapse-backoff, and only the next poll buries the job."""
+        return outcome == b"disconnect" and self.number("disconnect-grace-ms") >= 0
+
     def _retry(self, id_: int, now_ms: int, outcome: bytes, random_ms: int) -> None:
         item, policy = self.pending[id_], str(self.setting("lapse-backoff"))
         item.tell(now_ms, outcome)
-        if policy != "none":
+        if policy != "none" and not self._is_set_grace(outcome):
             item.let_go(self.delay(id_, policy, now_ms))
         elif random_ms:
             self.met.add("random delay")
@@ -310,17 +311,22 @@ class Group:
         else:
             item.owe()
 
-    def _random_delay_ms(self, id_: int) -> int:
+    def _random_delay_ms(self, id_: int, outcome: bytes) -> int:
         """A job that keeps expiring beside others of its consumer comes back later."""
         item = self.pending[id_]
         held = [one for one in self.pending.values() if one.consumer == item.consumer]
         if len(held) < 2 or not self.isolates or not self.number("max-attempts"):
             return 0
+        timeout_ms = min(self.visibility_ms, 30_000)
+        if self._is_set_grace(outcome):
+            timeout_ms = min(timeout_ms, 3 * self.number("disconnect-grace-ms"))
         since_redrive = [a for a in item.story if a.began_ms >= item.first_ms]
         ends = [a.outcome for a in reversed(since_redrive) if a.outcome != b"silent"]
-        lost = len([*takewhile(lambda outcome: outcome not in NACKED, ends)])
-        span_ms = min(min(self.visibility_ms, 30_000) * 2**lost // 3, 300_000)
-        return self.number("dice") % max(span_ms, 1) if lost else 0
+        lost = len([*takewhile(lambda end: end not in NACKED, ends)])
+        span_ms = min(timeout_ms * 2**lost // 3, 300_000)
+        return (
+            self.number("dice") % max(span_ms, 1) if lost and not self.spent(id_) else 0
+        )
 
     def is_connected(self, item: Pending) -> bool:
         return bool(item.member and self.connections.get(item.member))

@@ -44,11 +44,12 @@ def should_run_alone(group: Group, id_: EntryID, attempt: int) -> bool:
     return _is_last(group, attempt) and _attempt_without_nack(group, id_) is not None
 
 
-def random_delay_ms(group: Group, id_: EntryID) -> int:
+def random_delay_ms(group: Group, id_: EntryID, timeout_ms: int) -> int:
     """How long an entry whose claim is expiring waits for redelivery; 0 for not at all.
 
     One expiry is routine. If it happens again, and the consumer holds other jobs too,
-    any of them may be the cause, and they must not come back together.
+    any of them may be the cause, and they must not come back together. The delay is in
+    proportion to ``timeout_ms``.
     """
     consumer = group.pending[id_].consumer
     if consumer is None or consumer.pending < 2 or not isolates(group):
@@ -60,7 +61,7 @@ def random_delay_ms(group: Group, id_: EntryID) -> int:
     lost = _earlier_attempts_without_nack(group, id_)
     if not lost:
         return 0
-    span_ms = (min(group.visibility_ms, _TIMEOUT_MAX_MS) << lost) // 3
+    span_ms = (min(timeout_ms, _TIMEOUT_MAX_MS) << lost) // 3
     return group.ledger.random64() % min(max(span_ms, 1), _DELAY_MAX_MS)
 
 

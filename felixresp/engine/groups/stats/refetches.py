@@ -40,6 +40,7 @@ def refetch_costs_attempt(group: Group, handout: HandOut, now_ms: int) -> bool:
     return (
         settings.group_max_attempts > 0  # It is 0 in mode redis.
         and isolates(group)
+        and not group.paused  # A pause is how an operator stops the loss of attempts.
         and settings.group_claims_follow != "connection"
         and _is_in_new_timeout(group, handout, now_ms)
     )
