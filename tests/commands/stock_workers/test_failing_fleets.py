@@ -65,8 +65,8 @@ def test_all_workers_and_faults():
         check(case)
 
     right = Counter(case.fault for case in CASES if play(case).is_right)
-    assert sum(right[fault] for fault in POISONS) >= 441
-    assert sum(right[fault] for fault in ACCIDENTS) >= 318
+    assert sum(right[fault] for fault in POISONS) >= 575
+    assert sum(right[fault] for fault in ACCIDENTS) >= 335
 
 
 @pytest.mark.slow(everywhere=True)
