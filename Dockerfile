@@ -1,20 +1,20 @@
-FROM debian:trixie-slim AS build
+FROM node:26-trixie-slim AS node
+
+FROM python:3.15-slim-trixie AS build
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends \
-        gcc libc6-dev npm python3-dev python3-venv tox
+    && apt-get install -y --no-install-recommends gcc libc6-dev \
+    && pip install --no-cache-dir tox
+COPY --from=node /usr/local /opt/node
 COPY . /src
 # A profile-guided build: it compiles twice, and runs streams, BullMQ and RQ in between.
-RUN tox -c /src -e wheel
+RUN PATH=$PATH:/opt/node/bin tox -c /src -e wheel
 RUN python3 -m venv /opt/felixresp \
     && /opt/felixresp/bin/pip install --no-cache-dir "$(ls /src/dist/*.whl)[postgresql,web]"
 
-FROM debian:trixie-slim
-RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates python3 \
-    && rm -rf /var/lib/apt/lists/* \
-    && useradd --uid 10001 --home-dir /data --create-home felixresp
+FROM python:3.15-slim-trixie
+RUN useradd --uid 10001 --home-dir /data --create-home felixresp
 COPY --from=build /opt/felixresp /opt/felixresp
-ENV PATH=/opt/felixresp/bin:/usr/bin:/bin FELIX_BIND="* -::*" FELIX_DIR=/data
+ENV PATH=/opt/felixresp/bin:/usr/local/bin:/usr/bin:/bin FELIX_BIND="* -::*" FELIX_DIR=/data
 USER 10001
 VOLUME /data
 EXPOSE 6379 8379

@@ -43,7 +43,7 @@ NO_HEADERS = Reason(
 def no_compiler(program: str) -> Reason:
     return Reason(
         f"the build found no C compiler ({program})",
-        f"install one (on Debian: apt install gcc python3-dev) and {_REINSTALL}",
+        f"install one (on Debian: apt install gcc libc6-dev) and {_REINSTALL}",
     )
 
 

@@ -36,7 +36,7 @@ def compiled_wheels(sdist: Path, plain_wheel: Path) -> list[Path]:
     for file in others:
         if mistake := _mistake_in(file, plain_wheel):
             sys.exit(
-                f"{file} {mistake}: delete it, and run tox -m wheels for new wheels"
+                f"{file} {mistake}: delete it, and run tox -e wheel for a new wheel"
             )
     return others
 

@@ -2,8 +2,8 @@
 
     python -m tests.image DIRECTORY
 
-Needs Linux, root and debootstrap, and takes minutes. The container has processes and a
-network of its own, so nothing outside can reach it.
+Needs Linux, root, debootstrap and micromamba, and takes minutes. The container has
+processes and a network of its own, so nothing outside can reach it.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def build(work: Path) -> Stage:
             case "FROM":
                 image, _, name = rest.partition(" AS ")
                 stage = stages[name] = Stage(work / (name or "image"))
-                copy_system(system(work, image), stage.folder)
+                make_base_image(work, image, stage.folder)
             case "RUN":
                 stage.run(["/bin/sh", "-c", rest])
             case "COPY" if rest.startswith("--from="):
@@ -108,15 +108,27 @@ def build(work: Path) -> Stage:
     return stage
 
 
-def system(work: Path, image: str) -> Path:
-    """What Docker has as debian:SUITE-slim."""
-    found = re.fullmatch(r"debian:(\w+)-slim", image)
-    assert found, image
-    folder = work / found[1]
+def make_base_image(work: Path, image: str, folder: Path) -> None:
+    """Debian, and conda-forge's build of the language where Docker's image has one."""
+    language, version, *variant = re.split("[:-]", image)
+    (suite,) = set(variant) - {"slim"}
+    copy_system(system(work, suite), folder)
+
+    packages = {"python": [f"python={version}", "pip"], "node": [f"nodejs={version}"]}
+    prefix = folder / "usr/local"
+    shutil.rmtree(prefix)
+    create = "micromamba", "create", "-y", "-q", "-c", "conda-forge", "--always-copy"
+    place = "-p", str(prefix), "--relocate-prefix", "/usr/local"
+    subprocess.run([*create, *place, *packages[language]], check=True)
+
+
+def system(work: Path, suite: str) -> Path:
+    folder = work / suite
     if not folder.exists():
-        making = work / f"{found[1]}.new"
+        making = work / f"{suite}.new"
         shutil.rmtree(making, ignore_errors=True)
-        command = ["debootstrap", "--variant=minbase", found[1], str(making), MIRROR]
+        options = "--variant=minbase", "--include=ca-certificates"
+        command = ["debootstrap", *options, suite, str(making), MIRROR]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
         making.rename(folder)
     return folder

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import re
-import select
 import shutil
 import signal
 import subprocess
@@ -22,7 +21,8 @@ from tests.docs.support.pages import NO_SERVER, Page, local
 from tests.support.needs import NODE_MODULES, needs
 from tests.support.repository import ROOT
 from tests.support.server_process import ServerProcess
-from tests.support.waiting import WAIT_S
+from tests.support.waiting import WAIT_S, until
+from tests.tasks.worker.conftest import has_ended
 
 EXAMPLE = local("".join(Page("guides/testing.md").blocks("python")), NO_SERVER)
 TWO_TESTS = """
@@ -476,11 +476,9 @@ def test_a_killed_run_leaves_neither_process_nor_data(
     ) as owner:
         assert owner.stdout is not None
         with redis.Redis(port=int(owner.stdout.readline())) as client:
-            server = os.pidfd_open(client.info("server")["process_id"])
+            server = client.info("server")["process_id"]
         owner.send_signal(signal.SIGKILL)
 
-    ended, _, _ = select.select([server], [], [], 60)
+    until(lambda: has_ended(server))
 
-    os.close(server)
-    assert ended
     assert list(Path(environment["TMPDIR"]).iterdir()) == []

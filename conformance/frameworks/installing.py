@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 ON_STREAMS = {
-    "faststream": ("faststream[redis]==0.7.8",),
+    "faststream": ("faststream[redis]==0.7.9",),
     "process_redis_events": ("process-redis-events==5.0.6",),
     "redis_streams_pypi": ("redis-streams==0.3.0", "typing_extensions", "tabulate"),
     "redispy_raw": ("redis>=8.1", "hiredis"),
@@ -23,9 +23,9 @@ ON_OTHER_TYPES = {
     "rq": ("rq==3.1.0", "redis==8.1.0"),
     "dramatiq": ("dramatiq==2.2.1", "redis==8.2.1"),
     "arq": ("arq==0.28.0", "redis==5.3.1"),
-    "bullmq": ("bullmq@6.9.0", "ioredis@6.0.0"),
+    "bullmq": ("bullmq@6.9.14", "ioredis@6.2.0"),
     "sidekiq": (),
-    "pydocket": ("pydocket==0.27.0",),
+    "pydocket": ("pydocket==0.36.5",),
 }
 PACKAGES = ON_STREAMS | ON_OTHER_TYPES
 

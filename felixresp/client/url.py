@@ -134,7 +134,7 @@ class ServerUrl:
                 raise BadUrl(msg)
 
         context = ssl.create_default_context()
-        # Python 3.13 and later reject CA certificates that redis-cli accepts.
+        # Python's default rejects CA certificates that redis-cli accepts.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
 
         for option in self.options:

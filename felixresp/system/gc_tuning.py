@@ -19,7 +19,6 @@ from typing import Final
 _THRESHOLDS: Final = (5000, 3, 0)
 _YOUNGEST: Final = 0
 _YOUNG_MAX: Final = 10_000
-_CALLBACK_OBJECTS_MAX: Final = 10  # Created between a collection and its callback.
 
 
 @contextmanager
@@ -59,10 +58,5 @@ class GCTuner:
         gc.unfreeze()
 
     def _on_collection(self, phase: str, info: Mapping[str, int]) -> None:
-        if phase != "stop" or info["generation"] == _YOUNGEST:
-            return
-        # Freeze only if the young objects were examined. Python 3.14.1 to 3.14.4 also
-        # report incremental collections that skip them, and their garbage would be
-        # frozen.
-        if len(gc.get_objects(_YOUNGEST)) <= _CALLBACK_OBJECTS_MAX:
+        if phase == "stop" and info["generation"] != _YOUNGEST:
             gc.freeze()  # Resets the counters, so no full collection follows.

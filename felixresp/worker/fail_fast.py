@@ -24,7 +24,7 @@ async def ask_to_fail_fast(connection: Any) -> None:
     """Ask to fail fast on an asyncio connection.
 
     Call this directly: as a ``redis_connect_func`` of redis.asyncio, it causes a
-    warning from Python 3.14 on.
+    warning.
     """
     await connection.send_command("PING", FAIL_FAST, check_health=False)
     with suppress(ResponseError):

@@ -6,7 +6,6 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import thread
 from contextlib import contextmanager
 from typing import Any
 
@@ -117,10 +116,6 @@ def _reset_child() -> None:
             signal.signal(number, signal.SIG_DFL)
     for number, default in _DEFAULTS.items():
         signal.signal(number, default)
-
-    # On Python 3.11 a child of an executor's thread tries to join that thread at its
-    # end, and so exits with status 1.
-    getattr(thread, "_threads_queues", {}).clear()
 
     _restore_mask()
 

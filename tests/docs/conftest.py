@@ -50,7 +50,7 @@ def new_module(monkeypatch):
 
     def new_module(name, kind=ModuleType):
         module = kind(name)
-        # From Python 3.15 on, a traceback through a module without a loader warns.
+        # A traceback through a module without a loader warns.
         module.__spec__ = spec_from_file_location(name, f"{name}.py")
         monkeypatch.setitem(sys.modules, name, module)
         return module

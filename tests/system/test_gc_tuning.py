@@ -80,16 +80,6 @@ def test_dead_cycles_are_not_frozen() -> None:
 
 
 @pytest.mark.usefixtures("searches")
-def test_an_increment_that_skipped_the_new_objects_freezes_nothing() -> None:
-    """What Python 3.14.1 to 3.14.4 do, on any version."""
-    rings = [ref(Ring()) for _ in range(100)]
-    GCTuner()._on_collection("stop", {"generation": 1})
-    gc.collect()
-
-    assert not any(ring() for ring in rings)
-
-
-@pytest.mark.usefixtures("searches")
 def test_a_cycle_is_found_only_while_it_is_new() -> None:
     ring = Ring()
     old, new = ref(ring), ref(Ring())

@@ -13,6 +13,7 @@ from felixresp.system.memory import container_ratio, container_ratio_at_most, si
 from felixresp.tools.web.metrics import exposition
 from tests.system.simulated import DEADLINE_S, Simulated
 
+MADV_FREE = 8  # Linux's number. A Python built for older systems lacks the name.
 V1 = """shmem 50
 active_anon 1
 total_cache 20
@@ -103,7 +104,7 @@ def test_a_process_counts_freed_pages_only_once_they_are_reused():
     with mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) as arena:
         arena[:: mmap.PAGESIZE] = b"x" * (size // mmap.PAGESIZE)
         assert growth() == [1, 1, 0]
-        arena.madvise(mmap.MADV_FREE)
+        arena.madvise(MADV_FREE)
         assert growth() == [0, 0, 1]
         arena[:: mmap.PAGESIZE] = b"y" * (size // mmap.PAGESIZE)
         assert growth() == [1, 1, 0]

@@ -55,10 +55,7 @@ settings.configure(
     TASKS={"default": {"BACKEND": backend, "OPTIONS": options}},
 )
 django.setup()
-try:
-    from django.tasks import task
-except ImportError:
-    from django_tasks import task
+from django.tasks import task
 from django.core.management import call_command
 
 @task

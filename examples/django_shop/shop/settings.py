@@ -1,13 +1,9 @@
 import os
 
-import django
-
 DEBUG = True
 SECRET_KEY = "only an example"
 ROOT_URLCONF = "shop.urls"
 INSTALLED_APPS = ["felixresp.tasks.django", "felixresp.tasks.django.outbox", "shop"]
-if django.VERSION < (6, 0):
-    INSTALLED_APPS.append("django_tasks")
 
 DATABASES = {
     "default": {

@@ -1,14 +1,9 @@
 from decimal import Decimal
 
-import django
+from django.tasks import task
 
 from felixresp.tasks import current_job
 from shop.models import Order
-
-if django.VERSION < (6, 0):
-    from django_tasks import task
-else:
-    from django.tasks import task
 
 
 @task(queue_name="invoices")

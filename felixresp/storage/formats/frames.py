@@ -180,16 +180,13 @@ def find_frame(
     data: mmap, offset: int, salt: bytes, seq_min: int
 ) -> tuple[int, Frame] | None:
     """Return the offset and frame of the first valid one at or after ``offset``."""
-    # Before Python 3.11.5, mmap.find() reads one byte past its range, and crashes if
-    # that is unmapped. No frame can begin in the last bytes anyway.
-    end = len(data) - len(_MAGIC)
-    at = data.find(_MAGIC, offset, end)
+    at = data.find(_MAGIC, offset)
     while at >= 0:
         if at % BLOCK_BYTES == 0:
             frame = read_frame(data, at, salt, seq_min)
             if frame is not None:
                 return at, frame
-        at = data.find(_MAGIC, at + 1, end)
+        at = data.find(_MAGIC, at + 1)
     return None
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 
+from django import tasks
+
 from felixresp.tasks import App
 from felixresp.tasks.django import startup
 
@@ -12,7 +14,6 @@ BACKEND_VARIABLE = "FELIXRESP_DJANGO_BACKEND"
 
 def app() -> App:
     startup.set_up()
-    from felixresp.tasks.django.framework import tasks  # noqa: PLC0415  # Needs setup.
 
     backend = tasks.task_backends[os.getenv(BACKEND_VARIABLE, "default")]
     backend.app.add_schedules()

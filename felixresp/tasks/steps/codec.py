@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 _JOB = "Job"  # The name of Job among the stored types.
 _ENQUEUES = frozenset({"enqueue", "aenqueue", "enqueue_many", "aenqueue_many"})
-_DJANGO_MODULES = "django.tasks.", "django_tasks."
+_DJANGO_TASKS_PREFIX = "django.tasks."
 _RETURN_ID = "return its id, as lambda: task.enqueue(...).id does"
 _OF_ANOTHER_APP = f"a job of another App cannot be stored; {_RETURN_ID}"
 _OF_DJANGO = f"Django's TaskResult cannot be stored; {_RETURN_ID}"
@@ -37,7 +37,7 @@ class StepCodec(ResultCodec):
         owner: Any = getattr(self._function, "__self__", None)
         if owner is not None and self._function.__name__ in _ENQUEUES:
             module = str(self._function.__module__)
-            if module.startswith(_DJANGO_MODULES):
+            if module.startswith(_DJANGO_TASKS_PREFIX):
                 raise self._refusal(RESULT, _OF_DJANGO)
             is_ours = module.startswith("felixresp.tasks.")
             if is_ours and getattr(owner, "app", owner) is not self._app:
@@ -109,4 +109,4 @@ def _is_task_result(kind: object) -> bool:
     """Tell whether this is Django's TaskResult, without importing Django."""
     if not (isinstance(kind, type) and kind.__name__ == "TaskResult"):
         return False
-    return kind.__module__.startswith(_DJANGO_MODULES)
+    return kind.__module__.startswith(_DJANGO_TASKS_PREFIX)

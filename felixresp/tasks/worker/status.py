@@ -46,9 +46,6 @@ class StatusServer:
                     writer.write(self._response(method, target.partition(b"?")[0]))
                     writer.close()
                     await writer.wait_closed()
-        # Python 3.11 would log the cancellation when the worker stops.
-        except asyncio.CancelledError:
-            pass
         finally:
             self._clients.remove(writer)
             writer.transport.abort()

@@ -24,7 +24,7 @@ from tests.bench.harness.rounds import (
 FRAMEWORKS = {
     "celery": ("celery[redis]==5.7.0", "kombu==5.7.0", "redis==8.2.1"),
     "rq": ("rq==3.1.0", "redis==8.1.0"),
-    "bullmq": ("bullmq@6.9.0", "ioredis@6.0.0"),
+    "bullmq": ("bullmq@6.9.14", "ioredis@6.2.0"),
 }
 _HERE = Path(__file__).parent
 

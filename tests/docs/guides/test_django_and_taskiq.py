@@ -10,7 +10,6 @@ from collections import defaultdict
 from pathlib import Path
 from unittest.mock import AsyncMock
 
-import django
 import pytest
 from taskiq.cli.worker.args import WorkerArgs
 
@@ -21,10 +20,9 @@ from tests.tasks.integrations.test_taskiq import dead_letters, working
 
 PAGE = Page("guides/django-and-taskiq.md")
 OUTBOX = Page("guides/outbox.md")
-TASKS = "django.tasks" if django.VERSION >= (6, 1) else "django_tasks"
 # What the reader's project has already.
-SETTINGS = f"""
-INSTALLED_APPS = {["shop", "reports", *{TASKS} - {"django.tasks"}]}
+SETTINGS = """
+INSTALLED_APPS = ["shop", "reports"]
 DATABASES = dict(default=dict(ENGINE="django.db.backends.sqlite3", NAME="shop.db"))
 TIME_ZONE = "Europe/Berlin"
 """
@@ -58,7 +56,7 @@ def project(server, tmp_path):
     files = defaultdict(str, {"mysite/settings.py": SETTINGS, "shop/models.py": MODELS})
     for code in PAGE.blocks("python"):
         if named := re.match(r"# (\w+/\w+\.py)", code):
-            files[named[1]] += code.replace("django.tasks", TASKS)
+            files[named[1]] += code
     settings, files["shop/orders.py"] = OUTBOX.blocks("python", "Django")
     (lock,) = OUTBOX.blocks("python", 'Avoid "database is locked" with SQLite')
     files["mysite/with_outbox.py"] = files["mysite/settings.py"] + settings + lock

@@ -6,7 +6,6 @@ The page's own test_orders.py runs as a session, in test_sessions.py.
 from __future__ import annotations
 
 import asyncio
-import sys
 from contextlib import chdir, closing
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -307,7 +306,6 @@ def test_a_retry_fetches_only_the_missing_quote(flows, read, client):
 
 
 def test_a_suspended_task_of_django_is_running(read, server, new_module, monkeypatch):
-    monkeypatch.setitem(sys.modules, "django.tasks", django_tasks)  # Or the backport.
     articles = new_module("articles")
     articles.app = app = django_tasks.default_task_backend.app
     monkeypatch.setattr(app, "tasks", app.tasks.copy())

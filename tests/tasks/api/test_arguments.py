@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
@@ -202,11 +201,8 @@ def test_a_name_that_its_module_defines_later_counts_from_then_on(app, worker):
 
 
 def test_annotations_are_not_evaluated_before_the_first_call(app, worker):
-    """Python 3.14 defers them by itself."""
     source = (
-        "from __future__ import annotations\n"
-        * (sys.version_info < (3, 14))
-        + "@app.cron('0 3 * * *')\n"
+        "@app.cron('0 3 * * *')\n"
         "def bill(line: Later = None, db: orm.Session | None = None) -> list[Later]:\n"
         "    return [line]\n"
         "Later = Line\n"
@@ -221,7 +217,7 @@ def test_annotations_are_not_evaluated_before_the_first_call(app, worker):
 
 
 def test_only_the_codec_asks_inspect_for_a_signature():
-    """From Python 3.14 on, that raises NameError for a name that is defined later."""
+    """That raises NameError for a name that is defined later."""
     sources = Path(felixresp.__file__).parent.rglob("*.py")
 
     asking = [one.name for one in sources if "inspect.signature(" in one.read_text()]

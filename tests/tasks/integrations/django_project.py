@@ -1,24 +1,21 @@
-"""Settings and tasks of a Django project, with Django's framework or its backport."""
+"""Settings and tasks of a Django project."""
 
 from __future__ import annotations
 
 import asyncio
-import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from importlib import import_module
 
 import django
+from django import tasks
 from django.conf import settings
 from django.db import connection
 
 from felixresp.tasks import Retry, current_job
 
-IS_BACKPORT = django.VERSION < (6, 0) or "FELIXRESP_DJANGO_BACKPORT" in os.environ
 BACKEND = "felixresp.tasks.django.backend.FelixrespBackend"
-PACKAGE = "django_tasks" if IS_BACKPORT else "django.tasks"
 settings.configure(
-    INSTALLED_APPS=["felixresp.tasks.django", *["django_tasks"] * IS_BACKPORT],
+    INSTALLED_APPS=["felixresp.tasks.django"],
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
     LOGGING_CONFIG=None,
     TIME_ZONE=None,  # Or Django sets TZ for all tests in this process.
@@ -32,11 +29,10 @@ settings.configure(
             },
         },
         "twin": {"BACKEND": BACKEND, "QUEUES": ["default", "mail"]},
-        "immediate": {"BACKEND": f"{PACKAGE}.backends.immediate.ImmediateBackend"},
+        "immediate": {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend"},
     },
 )
 django.setup()
-tasks = import_module(PACKAGE)
 statuses = []
 
 

@@ -15,6 +15,7 @@ import pytest
 import sentry_sdk
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
+from django.tasks import exceptions, signals
 from redis import ConnectionError as RedisConnectionError
 from redis import ResponseError
 from sentry_sdk.integrations.logging import LoggingIntegration
@@ -66,8 +67,6 @@ def app(server, client):  # noqa: ARG001
 @pytest.fixture
 def sent():
     """Django's signals, as pairs of a name and a status."""
-    from felixresp.tasks.django.framework import signals  # noqa: PLC0415
-
     seen, names = [], {}
     for name in "task_enqueued", "task_started", "task_finished":
         names[getattr(signals, name)] = name
@@ -387,8 +386,6 @@ def test_nothing_but_a_task_is_run(client, worker, path):
 
 @pytest.mark.usefixtures("app")
 def test_an_unknown_id_is_djangos_error():
-    from felixresp.tasks.django.framework import exceptions  # noqa: PLC0415
-
     with pytest.raises(exceptions.TaskResultDoesNotExist):
         add.get_result("nothing")
 

@@ -2,11 +2,7 @@
 
 import os
 
-import django
-
 INSTALLED_APPS = ["shop", "felixresp.tasks.django"]
-if django.VERSION < (6, 0):
-    INSTALLED_APPS.append("django_tasks")
 DATABASES = {
     "default": {"ENGINE": "shop.database", "NAME": "shop.db", "CONN_MAX_AGE": None}
 }

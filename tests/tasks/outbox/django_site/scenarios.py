@@ -5,18 +5,19 @@ from datetime import timedelta
 from threading import Event
 
 import pytest
+from django import tasks
 from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
 from django.db import connection, transaction
+from django.tasks import exceptions, signals
 from django.test import TestCase, TransactionTestCase
 from django.utils import timezone
 
 from felixresp.job_format import django_record_key
 from felixresp.tasks import App, current_job
 from felixresp.tasks.django.backend import FelixrespBackend
-from felixresp.tasks.django.framework import exceptions, signals, tasks
 from felixresp.tasks.outbox.relay import move_once
 from felixresp.tasks.outbox.running import relaying
 from felixresp.tasks.testing import InlineWorker

@@ -4,13 +4,12 @@ import json
 import os
 import re
 
-import django
 import pymysql
 
 from tests.support.repository import DOCS
 
 pymysql.install_as_MySQLdb()
-INSTALLED_APPS = ["felixresp.tasks.django", *["django_tasks"] * (django.VERSION < (6,))]
+INSTALLED_APPS = ["felixresp.tasks.django"]
 DATABASES = {"default": json.loads(os.environ["DATABASE"])}
 TASKS = {
     "default": {

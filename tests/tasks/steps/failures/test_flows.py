@@ -1,6 +1,5 @@
 """Workflows that handle a failure, under both values of ``failed_steps``."""
 
-import sys
 from contextlib import closing
 
 import pytest
@@ -25,9 +24,9 @@ OUTCOMES = {  # With "final", and with "retry".
     "finally_if": (DEAD, RETRIED),
     "finally_reassigned": (DEAD, RETRIED),
     "finally_or": (DEAD, RETRIED),
-    # Python 3.14 inlines tuple() of a generator, and 3.12 a comprehension.
-    "finally_any": (DEAD if sys.version_info >= (3, 14) else RETRIED, RETRIED),
-    "finally_comp": (DEAD if sys.version_info >= (3, 12) else RETRIED, RETRIED),
+    # Python inlines tuple() of a generator, and a comprehension.
+    "finally_any": (DEAD, RETRIED),
+    "finally_comp": (DEAD, RETRIED),
     "finally_async": (RETRIED, RETRIED),
     "finally_with": (DEAD, RETRIED),
     "agather_summary": (EXHAUSTED, RETRIED),

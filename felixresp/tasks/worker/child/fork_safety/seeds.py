@@ -82,7 +82,7 @@ def _holders_of(generators: tuple[Any, ...]) -> list[Any]:
     The defaults of a compiled function have no holder that Python knows.
     """
     # The generators must come as a tuple. get_referrers would copy a list into a new
-    # tuple, which Python 3.14 reports as one more holder.
+    # tuple, which Python reports as one more holder.
     ignored = {id(generators)}
     for function in instances_of("types.FunctionType"):
         if "-packages/" in function.__code__.co_filename:

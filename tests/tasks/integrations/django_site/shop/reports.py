@@ -1,7 +1,8 @@
 """Nothing imports this: only the setting CRON names it."""
 
+from django import tasks
+
 from felixresp.tasks import current_job
-from felixresp.tasks.django.framework import tasks
 
 
 @tasks.task(takes_context=True)
