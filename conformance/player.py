@@ -187,11 +187,11 @@ def play(case: Case, host: str, port: int, protocol: int, db: int = 0) -> list[S
 def _play_once(case: Case, host: str, port: int, protocol: int, db: int) -> list[Seen]:
     try:
         player = Player(host, port, protocol, db)
-    except (OSError, ConnectionClosed, NoReply):
+    except OSError, ConnectionClosed, NoReply:
         return [_note(CLOSED)] * len(case.steps)
     try:
         return player.play(case.steps)
-    except (OSError, ConnectionClosed, NoReply):
+    except OSError, ConnectionClosed, NoReply:
         return [_note(CLOSED)] * len(case.steps)
     finally:
         player.close()

@@ -172,7 +172,7 @@ def _answers(process: subprocess.Popen[bytes], port: int) -> bool:
         try:
             with Connection("127.0.0.1", port) as connection:
                 return connection.call(b"PING").raw == b"+PONG\r\n"
-        except (OSError, ConnectionClosed, NoReply):
+        except OSError, ConnectionClosed, NoReply:
             time.sleep(0.02)
     return False
 

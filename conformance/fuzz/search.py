@@ -43,7 +43,9 @@ class Found:
         """A case, and what came at its end."""
         assert self.played.difference is not None
         subject, reference = self.played.difference
-        same = sum(1 for _ in takewhile(bool, map(eq, subject, reference)))
+        same = sum(
+            1 for _ in takewhile(bool, map(eq, subject, reference, strict=False))
+        )
         start = max(0, same - SHOWN_BYTES // 2)
         shown = slice(start, start + SHOWN_BYTES)
         lines = (

@@ -161,7 +161,7 @@ class Sender:
             return True
         try:
             state = self._worker_stat.read_bytes().rpartition(b")")[2].split()[0]
-        except (OSError, IndexError):
+        except OSError, IndexError:
             return False
         return state == b"T"
 
@@ -190,7 +190,7 @@ class _Queue:
                 if isinstance(reply, Exception) and is_transient(reply):
                     return False
                 self.unsettled.popleft()
-        except (redis.RedisError, OSError):
+        except redis.RedisError, OSError:
             self.disconnect()
             self._servers.rotate(-1)
             return False

@@ -76,7 +76,7 @@ class Streams:
         """Return the value that this program stores for its queues."""
         try:
             return int(str(self._settings[name]))
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return int(str(_SETTINGS[name]))
 
     def _call(self, *words: str | bytes | int) -> Any:

@@ -6,25 +6,23 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass
 from functools import cache
 from types import UnionType
-from typing import Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, get_args, get_origin, get_type_hints
 
 from felixresp.client.errors import ReplyError
 
-_Data = TypeVar("_Data")
 
-
-def read_map(kind: type[_Data], reply: Any) -> _Data:
+def read_map[Data](kind: type[Data], reply: Any) -> Data:
     """Build ``kind`` from a reply. Unknown names are ignored, because a newer server
     may send more; missing fields keep their defaults. Raises ReplyError if the reply
     has an unexpected shape."""
     try:
         return _read_map(kind, reply)
-    except (AttributeError, TypeError, ValueError):
+    except AttributeError, TypeError, ValueError:
         msg = "the reply is not in felixresp's format"
         raise ReplyError(msg) from None
 
 
-def _read_map(kind: type[_Data], reply: Any) -> _Data:
+def _read_map[Data](kind: type[Data], reply: Any) -> Data:
     by_name = named(reply)
     values = {}
     for field, type_ in _types(kind).items():

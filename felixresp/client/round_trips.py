@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Generator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Command = tuple[str | bytes | int, ...]
 # Yields a pipeline, and is sent its replies: those of RESP2, with text as str, and
 # with the errors among them.
-RoundTrips = Generator[list[Command], list[Any], T]
+type RoundTrips[T] = Generator[list[Command], list[Any], T]
 
 
 def ask(*commands: Command) -> RoundTrips[list[Any]]:
@@ -42,7 +41,7 @@ def fields_of(reply: Any) -> dict[str, Any]:
     return dict(zip(words[-2::-2], words[::-2], strict=True))
 
 
-def run_trips(trips: RoundTrips[T], send: Callable[[list[Command]], list[Any]]) -> T:
+def run_trips[T](trips: RoundTrips[T], send: Callable[[list[Command]], list[Any]]) -> T:
     """Send each pipeline that the generator yields, and return its result."""
     try:
         commands = next(trips)
@@ -53,7 +52,7 @@ def run_trips(trips: RoundTrips[T], send: Callable[[list[Command]], list[Any]]) 
         return result
 
 
-async def arun_trips(
+async def arun_trips[T](
     trips: RoundTrips[T], send: Callable[[list[Command]], Awaitable[list[Any]]]
 ) -> T:
     try:

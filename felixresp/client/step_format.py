@@ -87,7 +87,7 @@ class Parent(NamedTuple):
             keys = tuple((queue, key) for queue, key in held_keys)
             # These must be strings that can be sent.
             "".join([stream, job_id, entry_id, step]).encode(errors="surrogateescape")
-        except (ValueError, TypeError, RecursionError):
+        except ValueError, TypeError, RecursionError:
             return None
 
         if type(position) is not int or type(size) is not int:

@@ -56,9 +56,9 @@ def rules_of(kind: Any) -> Mapping[str, Callable[[Any], Any]]:
     return rules
 
 
-def merged(base: _T, rows: Sequence[Any], **others: Any) -> _T:
+def merged[T](base: T, rows: Sequence[Any], **others: Any) -> T:
     """Return ``base`` with the merged fields of the rows, and with ``others``."""
     row: Any = base
     rules = rules_of(row.__class__).items()
     values = {name: rule([getattr(one, name) for one in rows]) for name, rule in rules}
-    return cast("_T", replace(row, **values, **others))
+    return cast("T", replace(row, **values, **others))

@@ -9,9 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 # Later than any time, yet small enough that mypyc needs no int object for it.
 NEVER: Final = 2**62 - 1
@@ -19,7 +17,7 @@ NEVER: Final = 2**62 - 1
 _SPARE_MAX = 64
 
 
-class DeadlineQueue(Generic[T]):
+class DeadlineQueue[T]:
     """A min-heap by time. ``is_live(due_ms, item)`` is false for a stale entry.
 
     ``soonest_ms`` is a cheap lower bound that may come from a stale entry, whereas

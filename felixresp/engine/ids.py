@@ -103,7 +103,7 @@ def insert_ids(order: list[EntryID], ids: Iterable[EntryID]) -> int:
     The elements above that index move only once, however many IDs are inserted.
     """
     new = sorted(ids)
-    if any(map(eq, new, islice(new, 1, None))):
+    if any(map(eq, new, islice(new, 1, None), strict=False)):
         new = sorted(set(new))
     return merge_ids(order, new)
 

@@ -129,7 +129,7 @@ class Task:
         """Add the statistics of an evicted task to this one."""
         for theirs in other.hours:
             hour = self.hour(theirs.number)
-            hour.counts = array("I", map(add, hour.counts, theirs.counts))
+            hour.counts = array("I", map(add, hour.counts, theirs.counts, strict=False))
             hour.dead += theirs.dead
             hour.run_ms += theirs.run_ms
             for pattern, count in (theirs.reasons or {}).items():

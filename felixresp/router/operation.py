@@ -46,7 +46,7 @@ def no_primary(shard: int) -> Call:
 Operation = Generator[Sequence[Call], None, bytes]
 
 
-def all_of(calls: Iterable[Call]) -> Generator[Sequence[Call], None, None]:
+def all_of(calls: Iterable[Call]) -> Generator[Sequence[Call]]:
     for call in calls:
         if not call.done:
             yield (call,)

@@ -7,14 +7,11 @@ not rest on them: each shard's epoch decides who owns it.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from typing import TypeVar
 
 from felixresp.shard_map import Process, Shard, ShardMap
 from felixresp.shards.homes import rebalance
 from felixresp.shards.isolation import isolated_nodes
 from felixresp.storage.survey import Homes, Machine, Running, Survey, node_of
-
-_T = TypeVar("_T")
 
 
 def homes_for(survey: Survey) -> Homes:
@@ -57,7 +54,7 @@ def _candidates(survey: Survey, shard: int) -> list[Machine]:
     return [node for node in order if survey.machines[node]]
 
 
-def _rotated(items: list[_T], steps: int) -> list[_T]:
+def _rotated[T](items: list[T], steps: int) -> list[T]:
     turn = steps % max(len(items), 1)
     return items[turn:] + items[:turn]
 

@@ -101,7 +101,7 @@ def has_record_lock(file: int) -> bool:
     """Whether another process has locked a part of the file, as LMDB does."""
     try:
         fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except (BlockingIOError, PermissionError):
+    except BlockingIOError, PermissionError:
         return True
     return False
 

@@ -9,9 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
-_T = TypeVar("_T")
 SLICE: Final = 1024  # How many short steps may run before other threads get a turn.
 
 
@@ -19,7 +18,7 @@ def let_threads_run() -> None:
     """Let a waiting thread take the GIL. Calling an interpreted function is enough."""
 
 
-def in_slices(items: Iterable[_T]) -> Iterator[list[_T]]:
+def in_slices[T](items: Iterable[T]) -> Iterator[list[T]]:
     """Yield the items in lists, and let a waiting thread take the GIL between them.
     SLICE is even, so a field and its value stay together."""
     iterator = iter(items)

@@ -32,5 +32,5 @@ def hide_passwords() -> None:
                 for found in re.finditer(pattern, arguments, re.IGNORECASE):
                     stars = b"*" * len(found[1])
                     os.pwrite(memory.fileno(), stars, start + found.start(1))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return

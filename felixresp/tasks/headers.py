@@ -25,7 +25,7 @@ def decode_headers(job_id: str, text: str) -> dict[str, str]:
     """
     try:
         headers = json.loads(text or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         headers = text
     _check(job_id, headers)
     if not isinstance(headers, dict):

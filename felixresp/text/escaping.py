@@ -103,7 +103,7 @@ def json_lines(text: str) -> str | None:
         return None
     try:
         json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
     lines, depth, previous = [""], 0, ""

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 _CHECK_S = 0.25
 
@@ -24,7 +21,7 @@ class GracePeriods:
         self._grace_s: dict[asyncio.Timeout, float] = {}
         self._timer: asyncio.TimerHandle | None = None
 
-    async def wait(self, request: Awaitable[T], grace_s: float) -> T:
+    async def wait[T](self, request: Awaitable[T], grace_s: float) -> T:
         """Await a request. Raise Stopped if it outlasts a stop by ``grace_s``."""
         limit = asyncio.timeout(None)
         self._grace_s[limit] = grace_s

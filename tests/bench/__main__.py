@@ -10,7 +10,6 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import TypeAlias
 
 from felixresp.config import MiB
 from tests.bench import training
@@ -53,8 +52,8 @@ from tests.bench.streams import (
 from tests.bench.tasks import brokers, compare, joins, outbox
 from tests.support.needs import REFERENCE_REDIS, missing
 
-Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
-Run: TypeAlias = Callable[[argparse.Namespace], Iterator[str]]
+type Subparsers = "argparse._SubParsersAction[argparse.ArgumentParser]"
+type Run = Callable[[argparse.Namespace], Iterator[str]]
 
 _PEERS = REFERENCE_REDIS  # and Valkey
 _WITHOUT_VALKEY = "copy", "growth", "loads"

@@ -341,7 +341,7 @@ def read_final(
 def _group(client: Any, key: str) -> dict[str, Any]:
     try:
         (group,) = client.xinfo_groups(key)
-    except (redis.ResponseError, ValueError):
+    except redis.ResponseError, ValueError:
         msg = "the stream or its group is gone"
         raise Broken(msg) from None
     found: dict[str, Any] = group

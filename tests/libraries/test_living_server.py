@@ -185,7 +185,7 @@ def test_redis_py(
             while True:
                 try:
                     return str(client.xadd("s", {"n": 1}).decode())
-                except (redis.ConnectionError, redis.TimeoutError):
+                except redis.ConnectionError, redis.TimeoutError:
                     if way != "Sentinel":
                         raise
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from felixresp.clock import SystemClock
 from felixresp.config import Settings, Value
@@ -29,8 +29,6 @@ from felixresp.storage.local.store import JournalStore
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.waiting import WAIT_S, Deadline
 from tests.support.wire import Lost, Wire
-
-T = TypeVar("T")
 
 
 def journal_store(
@@ -112,7 +110,7 @@ class RunningServer:
         for listener in self._listeners:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 32 * 1024)
 
-    def look(self, function: Callable[[Server], T]) -> T:
+    def look[T](self, function: Callable[[Server], T]) -> T:
         async def call() -> T:
             return function(self.server)
 

@@ -58,7 +58,7 @@ def answer(call, *words):
     def once():
         try:
             return [call(*words)]
-        except (RedisError, RedisClusterException):
+        except RedisError, RedisClusterException:
             return None
 
     return until(once)[0]

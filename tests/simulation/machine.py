@@ -9,7 +9,6 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable, Iterator
 from itertools import count
-from typing import TypeVar
 
 from hypothesis.stateful import RuleBasedStateMachine, invariant
 
@@ -35,7 +34,6 @@ from tests.simulation.model.words import DEFAULT, GROUPS, OPS, OWED, Ask
 from tests.simulation.promises import Promise, require, same
 from tests.support.state import describe_group
 
-T = TypeVar("T")
 USERS = (DEFAULT, DEFAULT, OPS)  # of the connections that are open at a time
 WAITER = 1  # the connection of the poll that waits
 WAITED = GROUPS[0]
@@ -268,7 +266,7 @@ class EngineAndModel(RuleBasedStateMachine):
         for model in self.model.groups.values():
             model.expire(self.now)
 
-    def run(self, verb: Callable[[], T]) -> T:
+    def run[T](self, verb: Callable[[], T]) -> T:
         """Call it again until what it needs is in memory."""
         due_times = [model.next_deadline() for model in self.model.groups.values()]
         due = min((at for at in due_times if at is not None), default=self.now + 1)

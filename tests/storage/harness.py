@@ -13,7 +13,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from time import sleep
-from typing import Any, TypeVar
+from typing import Any
 
 from felixresp.config import Settings, Value
 from felixresp.engine.errors import NotResident
@@ -40,8 +40,6 @@ from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.snapshots import copy_directory
 from tests.support.state import describe
 from tests.support.waiting import Deadline
-
-T = TypeVar("T")
 
 
 def small(**settings: Value) -> Settings:
@@ -127,7 +125,7 @@ class StoreHarness:
 
     # --- verbs
 
-    def run(self, verb: Callable[[], T]) -> T:
+    def run[T](self, verb: Callable[[], T]) -> T:
         while True:
             try:
                 return verb()

@@ -111,7 +111,7 @@ def test_the_end_of_many_values_is_noted_some_at_a_time(
         harness.tick()
         left.append(len(checkpoint._dropped_values))
 
-    assert max(map(sub, left, left[1:])) <= 4000
+    assert max(map(sub, left, left[1:], strict=False)) <= 4000
 
 
 def test_a_checkpoint_holds_the_state_at_its_start(harness: JournalHarness) -> None:

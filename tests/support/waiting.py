@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 WAIT_S = 30.0
 
 
@@ -21,7 +20,7 @@ class Deadline:
         assert time.monotonic() < self._end, f"still waiting after {WAIT_S:g} s"
 
 
-def until(condition: Callable[[], T]) -> T:
+def until[T](condition: Callable[[], T]) -> T:
     """Poll until the condition is true, and return its value."""
     deadline = Deadline()
     while not (value := condition()):
@@ -30,7 +29,7 @@ def until(condition: Callable[[], T]) -> T:
     return value
 
 
-def first_item(queue: asyncio.Queue[T], producer: Coroutine[Any, Any, None]) -> T:
+def first_item[T](queue: asyncio.Queue[T], producer: Coroutine[Any, Any, None]) -> T:
     """Run an endless coroutine until it has put an item in the queue."""
 
     async def wait() -> T:

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from felixresp.commands.context import Context
 from felixresp.engine.changes import OVERWRITTEN
 from felixresp.engine.collections.collection import Collection
 from felixresp.engine.errors import WrongType
 
-_C = TypeVar("_C", bound=Collection)
 
-
-def to_write(ctx: Context, key: bytes, cls: type[_C]) -> _C | None:
+def to_write[C: Collection](ctx: Context, key: bytes, cls: type[C]) -> C | None:
     """Return the collection and update its access time. Raises WrongType."""
     value = ctx.keyspace.use(ctx.client.db, key)
     if value is not None and type(value) is not cls:
@@ -20,7 +16,7 @@ def to_write(ctx: Context, key: bytes, cls: type[_C]) -> _C | None:
     return value
 
 
-def to_read(ctx: Context, key: bytes, cls: type[_C]) -> _C | None:
+def to_read[C: Collection](ctx: Context, key: bytes, cls: type[C]) -> C | None:
     """Like to_write(), and count a hit or a miss."""
     keyspace = ctx.keyspace
     value = keyspace.count_read(keyspace.use(ctx.client.db, key))
@@ -29,7 +25,7 @@ def to_read(ctx: Context, key: bytes, cls: type[_C]) -> _C | None:
     return value
 
 
-def create(ctx: Context, key: bytes, cls: type[_C]) -> _C:
+def create[C: Collection](ctx: Context, key: bytes, cls: type[C]) -> C:
     """Create an empty collection under a key that does not exist. The caller must fill
     it at once, by an edit."""
     keyspace = ctx.keyspace

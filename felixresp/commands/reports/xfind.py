@@ -20,7 +20,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import islice
 from operator import attrgetter
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
@@ -93,7 +93,6 @@ _IN_HISTORY = 2 * _IN_STREAM
 # last pass finds a record that is older still.
 _CLOCK_SKEW_MS = 10_000
 _LAST = attrgetter("last")
-_T = TypeVar("_T")
 
 _BAD_ID = b"ERR A job's ID has 1 to 1000 bytes"
 
@@ -381,7 +380,7 @@ class _Search:
                 )
             )
 
-    def _loaded(self, read: Callable[[], _T]) -> _T:
+    def _loaded[T](self, read: Callable[[], T]) -> T:
         """Call ``read`` as at_once() does, and count the work if it needs the disk."""
         try:
             return read()

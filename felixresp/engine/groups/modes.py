@@ -98,7 +98,7 @@ def settings_for(server: Settings, own: Mapping[str, str], mode: Mode) -> Settin
     for name, text in own.items():
         try:
             settings.set(f"group-{name}", text)
-        except (KeyError, InvalidSetting):
+        except KeyError, InvalidSetting:
             # A newer release has stored a setting or a value that this one lacks.
             settings.unknown.append(f"{name} {text}")
     for attribute, value in mode.lifted.items():

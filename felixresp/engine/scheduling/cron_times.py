@@ -38,7 +38,7 @@ def next_time(line: bytes, zone: tzinfo, after_ms: int) -> int:
         found_s = _next_time_s(plain_words(words), zone, after_ms // 1000)
     except CronSimError as error:
         raise BadCronLine(str(error).lower()) from None
-    except (OverflowError, ValueError):  # Beyond the year 9999.
+    except OverflowError, ValueError:  # Beyond the year 9999.
         found_s = None
     if found_s is None:
         msg = "it never matches"

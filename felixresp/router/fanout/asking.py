@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Mapping, Sequence
-from typing import TypeVar
 
 from felixresp.router.fanout.replies import error, is_error, text
 from felixresp.router.operation import FAILS_FAST, Call, Caller, Operation, all_of
 from felixresp.shard_map import name_shards
 
-_T = TypeVar("_T")
-Steps = Generator[Sequence[Call], None, _T]
+type Steps[T] = Generator[Sequence[Call], None, T]
 Plan = Callable[[Caller, list[bytes]], Operation]
 Merge = Callable[[Sequence[bytes]], bytes]
 

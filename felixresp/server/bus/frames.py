@@ -56,5 +56,5 @@ async def read_frame(stream: Reader) -> Frame:
         return Frame(
             sender, bool(wants_events), version, users, messages, settings, by_slot
         )
-    except (BadPayload, ValueError):
+    except BadPayload, ValueError:
         raise ConnectionResetError from None

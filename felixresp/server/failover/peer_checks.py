@@ -99,7 +99,7 @@ class PeerChecks:
                     reader, writer = await asyncio.open_connection(*address)
             except ConnectionRefusedError:
                 return Answer.REFUSED
-            except (OSError, ValueError):  # Also a timeout, and a malformed host name.
+            except OSError, ValueError:  # Also a timeout, and a malformed host name.
                 return Answer.NONE
 
             try:

@@ -51,7 +51,7 @@ class Acceptor:
         for _ in range(self._accepts_max):
             try:
                 sock, _address = listener.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError:
                 # Out of descriptors or memory, or ClientPorts has stopped the socket

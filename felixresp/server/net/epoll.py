@@ -315,7 +315,7 @@ class Sockets:
         for _ in range(at_most):
             try:
                 sock, _ = listener.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError:
                 # Out of descriptors or memory, or ClientPorts has stopped the socket
@@ -417,7 +417,7 @@ class SocketTransport(Transport):
             if len(data) == _SMALL_READ_BYTES:
                 data += self._read_more()
             self._received = data
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             pass
         except OSError as error:
             self._disconnect(error)
@@ -502,7 +502,7 @@ class SocketTransport(Transport):
         else:
             try:
                 sent = _send(self._fd, data)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 sent = 0
             except OSError as error:
                 self._disconnect(error)
@@ -571,7 +571,7 @@ class SocketTransport(Transport):
     def _send_rest(self) -> None:
         try:
             sent = _send(self._fd, self._unsent)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         except OSError as error:
             self._disconnect(error)

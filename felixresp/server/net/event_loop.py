@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context
 from functools import partial
 from socket import socket
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, TypeVarTuple, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from felixresp.clock import seconds
 from felixresp.config import Settings
@@ -32,10 +32,6 @@ if TYPE_CHECKING:
     from felixresp.server.server import Server
 
 
-_Args = TypeVarTuple("_Args")
-_T = TypeVar("_T")
-
-
 class Turns(Protocol):
     """An epoll loop: the server's, or a router's. See Sockets."""
 
@@ -44,7 +40,7 @@ class Turns(Protocol):
     def run_turns(self, timeout_s: float | None) -> bool: ...
 
 
-async def _without_cycle(operation: Awaitable[_T]) -> _T:
+async def _without_cycle[T](operation: Awaitable[T]) -> T:
     """Await a socket operation, and drop the traceback if it fails.
 
     The traceback refers to the future that holds the error: a reference cycle.
@@ -65,20 +61,20 @@ class Loop(ResolvingLoop):
         self.selector = Selector()
         super().__init__(self.selector)
 
-    def call_soon(
+    def call_soon[*Args](
         self,
-        callback: Callable[[*_Args], object],
-        *args: *_Args,
+        callback: Callable[[*Args], object],
+        *args: *Args,
         context: Context | None = None,
     ) -> asyncio.Handle:
         self.selector.request_wakeup()
         return super().call_soon(callback, *args, context=context)
 
-    def call_at(
+    def call_at[*Args](
         self,
         when: float,
-        callback: Callable[[*_Args], object],
-        *args: *_Args,
+        callback: Callable[[*Args], object],
+        *args: *Args,
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
         self.selector.request_wakeup()

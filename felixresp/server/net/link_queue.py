@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
-
-_T = TypeVar("_T")
+from typing import Final
 
 _OPENING_MAX: Final = 64  # Well below the primary's default tcp-backlog.
 # TLS handshakes are limited by the CPU, so more at once only delay the first ones.
@@ -29,7 +27,7 @@ class LinkQueue:
         """Note that the primary has answered a link, so it is worth waiting for."""
         self._answered_s = asyncio.get_running_loop().time()
 
-    async def run(self, connect: Callable[[], Awaitable[_T]], hold_s: float) -> _T:
+    async def run[T](self, connect: Callable[[], Awaitable[T]], hold_s: float) -> T:
         """Call ``connect`` in order of arrival. Raises TimeoutError after ``hold_s``,
         counted from now, or from the last answer to a link that was ahead."""
         loop = asyncio.get_running_loop()

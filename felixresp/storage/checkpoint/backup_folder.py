@@ -61,7 +61,7 @@ def read_index(folder: Path) -> list[Path]:
     except OSError as error:
         msg = f"{folder} is no backup of felixresp: {INDEX}: {error.strerror}"
         raise StoreError(msg) from None
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         valid = False
 
     if not valid:

@@ -11,7 +11,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from contextlib import contextmanager
 from itertools import groupby, islice
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from felixresp.engine.collections.collection import Collection, CollectionSnapshot
 from felixresp.engine.errors import BadPayload, UnknownTag
@@ -88,7 +88,6 @@ NAMES = (
 _RUN = 4096  # Keys that are sorted at once. All clients wait meanwhile.
 
 Rows = Iterator[tuple[bytes, bytes]]
-_Key = TypeVar("_Key", int, bytes, tuple[int, bool])
 
 
 def names_under(prefix: bytes) -> Sequence[str]:
@@ -450,7 +449,9 @@ def write(
             writer.put("values", key, records.encode_value(value))
 
 
-def _in_order(keys: Iterable[_Key]) -> Iterable[_Key]:
+def _in_order[Key: (int, bytes, tuple[int, bool])](
+    keys: Iterable[Key],
+) -> Iterable[Key]:
     """Sort the keys if there are many.
 
     Each commit of a large checkpoint copies the pages that it changes, so in any other

@@ -136,7 +136,7 @@ def lock_holder(directory: Path) -> int:
     """
     try:
         pid = int((directory / _LOCK).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return pid if pid > 0 and is_running(pid) else 0
 

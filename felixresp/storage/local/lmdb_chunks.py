@@ -13,12 +13,11 @@ from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from itertools import count
 from struct import Struct
-from typing import Final, TypeVar
+from typing import Final
 
 from felixresp.storage.formats.records import CHECK_BYTES, checksum_ok, seal
 
 Slice = tuple[bytes, bytes]  # (key, value)
-_Data = TypeVar("_Data", bytes, memoryview)
 
 # A split payload begins with a marker, its number, its count of slices, and the
 # checksum of its key and these fields. A slice's key is that number plus its index.
@@ -85,7 +84,9 @@ class Splitter:
         ]
 
 
-def join(data: _Data, fetch: Callable[[bytes], _Data]) -> _Data | bytes:
+def join[Data: (bytes, memoryview)](
+    data: Data, fetch: Callable[[bytes], Data]
+) -> Data | bytes:
     """Reassemble a payload. Its checksum reveals a missing or damaged slice."""
     if len(data) < HEAD_BYTES or data[0] != _MARK:
         return data

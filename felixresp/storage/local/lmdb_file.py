@@ -383,7 +383,7 @@ class CheckpointFile:
         """The size of the pages that hold records; that of the file if unknown."""
         try:
             tables = self._statistics()
-        except (lmdb.Error, StoreError):
+        except lmdb.Error, StoreError:
             return self.size_bytes
         return sum(map(lmdb_space.used_bytes, tables.values()))
 
@@ -392,7 +392,7 @@ class CheckpointFile:
         """The most space that a checkpoint of deletions takes; 0 if unknown."""
         try:
             return lmdb_space.copied_bytes(self._statistics())
-        except (lmdb.Error, StoreError):
+        except lmdb.Error, StoreError:
             return 0
 
     def sparse_bytes(self, data_bytes: int) -> int:
@@ -402,7 +402,7 @@ class CheckpointFile:
         """
         try:
             return lmdb_space.sparse_bytes(self._statistics()["values"], data_bytes)
-        except (lmdb.Error, StoreError):
+        except lmdb.Error, StoreError:
             return 0
 
     def _statistics(self) -> dict[str, Any]:

@@ -50,7 +50,7 @@ class StoredUsers:
             return {}
         except OSError as error:
             raise unusable(self._path.parent, error) from None
-        except (ValueError, LookupError, TypeError, AttributeError):
+        except ValueError, LookupError, TypeError, AttributeError:
             msg = (
                 f"{self._path} is damaged; put the file back, or delete it and repeat"
                 " the changes of users and passwords that were made at run time"

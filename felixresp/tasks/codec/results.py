@@ -38,7 +38,7 @@ class ResultCodec(Codec):
                 return _plain_json(value) or self._with_types(value)
             except typed.UnknownType as error:
                 return self._encode_unknown(value, str(error))
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 # The base class raises an error that explains the problem.
                 return super().encode_result(value)
 

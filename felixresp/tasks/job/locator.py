@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from itertools import product
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from redis.exceptions import NoPermissionError
 
@@ -26,7 +26,6 @@ from felixresp.tasks.deploy.search import CLOCK_SKEW_MS
 if TYPE_CHECKING:
     from felixresp.tasks.app import App
 
-T = TypeVar("T")
 
 _PAGE = 1000
 
@@ -151,7 +150,7 @@ class Locator:
                 return _unless_finished(jobs[0])
         return None
 
-    def _run(self, trips: RoundTrips[T]) -> T:
+    def _run[T](self, trips: RoundTrips[T]) -> T:
         return run_trips(trips, self._app.server.send)
 
     def _ranges(self) -> list[tuple[str, str]]:

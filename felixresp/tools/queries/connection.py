@@ -20,7 +20,7 @@ from getpass import getpass
 from typing import Any
 
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.round_trips import RoundTrips, T, run_trips
+from felixresp.client.round_trips import RoundTrips, run_trips
 from felixresp.client.shards import FAIL_FAST, ShardDown, is_shard_down
 from felixresp.client.url import BadUrl, ServerUrl
 from felixresp.redaction import (
@@ -94,7 +94,7 @@ class Client:
         self.send(b"".join(encoded))
         return self.receive(len(encoded))
 
-    def run(self, trips: RoundTrips[T]) -> T:
+    def run[T](self, trips: RoundTrips[T]) -> T:
         return run_trips(trips, lambda sent: as_text(self.ask_all(as_bytes(sent))))
 
     def send(self, data: bytes) -> None:

@@ -29,7 +29,7 @@ from redis.exceptions import (
 )
 
 from felixresp.client.errors import ReplyError
-from felixresp.client.round_trips import Command, RoundTrips, T, arun_trips
+from felixresp.client.round_trips import Command, RoundTrips, arun_trips
 from felixresp.client.shards import ShardDown, is_shard_down
 from felixresp.client.shortage_advice import Advice, advise
 from felixresp.client.shortages import ask_shortages
@@ -183,7 +183,7 @@ class Backend:
             )
         )
 
-    async def run(
+    async def run[T](
         self,
         trips: RoundTrips[T],
         timeout_s: float = REPLY_S,

@@ -26,7 +26,7 @@ def family_cpu_s(pid: int) -> float:
     """What a process and its descendants have used, also those that have ended."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):  # It has just ended.
+    except FileNotFoundError, ProcessLookupError:  # It has just ended.
         return 0.0
     own_s = sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
     return own_s + sum(map(family_cpu_s, children(pid)))

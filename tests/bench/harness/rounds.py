@@ -14,15 +14,12 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
-from typing import TypeVar
 
 import felixresp
 from tests.bench.harness.load import Measured, Shape, build, build_slow_disk, run
 from tests.bench.harness.peers import Peer, peers
 from tests.support.server_process import ADDRESS, ServerProcess
 from tests.support.wire import Wire
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +72,9 @@ def peer_sides(durable: str = "all", *flags: str) -> list[Side]:
     return [Side(durable, flags, peer) for peer in peers()]
 
 
-def best_peer(found: Sequence[T], cost: Callable[[T], float] = float) -> tuple[str, T]:
+def best_peer[T](
+    found: Sequence[T], cost: Callable[[T], float] = float
+) -> tuple[str, T]:
     """Of a result for each peer, the one that costs least, with that peer's name."""
     peer, best = min(zip(peers(), found, strict=True), key=lambda pair: cost(pair[1]))
     return peer.name, best

@@ -157,4 +157,4 @@ def _short(number: float) -> str:
 
 def _row(cells: Sequence[str]) -> str:
     widths = [width for _, width in _COLUMNS]
-    return f"| {' | '.join(map(str.ljust, cells, widths))} |"
+    return f"| {' | '.join(map(str.ljust, cells, widths, strict=False))} |"

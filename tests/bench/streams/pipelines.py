@@ -46,7 +46,12 @@ def measure(rounds: int, seconds: float) -> Iterator[str]:
                 ]
             ours, *others = zip(*turns[1:], strict=True)  # The first is a warm-up.
             for peer, theirs in zip(peers(), others, strict=True):
-                cells = map(_cell, zip(*ours, strict=True), zip(*theirs, strict=True))
+                cells = map(
+                    _cell,
+                    zip(*ours, strict=True),
+                    zip(*theirs, strict=True),
+                    strict=False,
+                )
                 yield f"| {disk} | {size} | {peer.name} | {' | '.join(cells)} |"
 
 

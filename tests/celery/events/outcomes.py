@@ -44,4 +44,4 @@ class Outcome:
     def is_worse_than(self, other):
         if self.first.state == "FAILURE" and other.errbacks and not self.errbacks:
             return True
-        return any(map(Task.is_worse_than, self.tasks, other.tasks))
+        return any(map(Task.is_worse_than, self.tasks, other.tasks, strict=False))

@@ -324,8 +324,8 @@ def test_one_node_of_a_cluster_is_copied_only_on_request(
 def test_a_sentinel_is_refused(pair: Pair, tmp_path: Path) -> None:
     file = tmp_path / "sentinel.conf"
     file.touch()
-    with launch(REDIS, tmp_path, str(file), "--sentinel") as sentinel:
-        copy = Copier(tmp_path, sentinel, pair(REDIS, FELIXRESP)[1])
+    with launch(REDIS, tmp_path, str(file), "--sentinel") as sentinel_server:
+        copy = Copier(tmp_path, sentinel_server, pair(REDIS, FELIXRESP)[1])
         copy()
 
     assert "is a Sentinel" in copy.left

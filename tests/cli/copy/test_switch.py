@@ -245,10 +245,10 @@ def start_sentinel(directory: Path, primary: int) -> ServerProcess:
 @pytest.mark.slow
 def test_sentinel_promotes_no_replica_during_the_switch(tmp_path):
     def primary():
-        return as_dict(Raw(sentinel)("SENTINEL", "MASTER", "mymaster"))
+        return as_dict(Raw(sentinel_server)("SENTINEL", "MASTER", "mymaster"))
 
     def configure(*settings):
-        Raw(sentinel)("SENTINEL", "SET", "mymaster", *settings)
+        Raw(sentinel_server)("SENTINEL", "SET", "mymaster", *settings)
 
     hold, last_copy, replace, abandon = PAGE.blocks("sh", "Switch with Sentinel")
     (tmp_path / "replica").mkdir()
@@ -258,12 +258,15 @@ def test_sentinel_promotes_no_replica_during_the_switch(tmp_path):
         follow = "--replicaof", HOST, str(old.port)
         replica = start(launch(REDIS, tmp_path / "replica", *follow))
         until(lambda: b"state=online" in Raw(old)("INFO", "replication"))
-        sentinel = start(start_sentinel(tmp_path, old.port))
-        finder = Sentinel([(HOST, sentinel.port)], socket_timeout=WAIT_S)
+        sentinel_server = start(start_sentinel(tmp_path, old.port))
+        finder = Sentinel([(HOST, sentinel_server.port)], socket_timeout=WAIT_S)
         stack.callback(finder.sentinels[0].close)
         until(lambda: finder.discover_slaves("mymaster"))
         operator = Operator(tmp_path, old.port, free_port(), stack)
-        operator.ports |= {"6381": str(replica.port), "26379": str(sentinel.port)}
+        operator.ports |= {
+            "6381": str(replica.port),
+            "26379": str(sentinel_server.port),
+        }
 
         with under_load(old.port) as workload, ExitStack() as on_failure:
             on_failure.callback(Raw(old), "CLIENT", "UNPAUSE")  # Or the workers hang.

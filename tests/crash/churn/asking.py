@@ -4,26 +4,25 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from redis.exceptions import RedisError
 
 from tests.support.waiting import WAIT_S
 from tests.support.wire import Wire
 
-T = TypeVar("T")
 DEADLINE_S = 2 * WAIT_S
 _POLL_S = 0.1
 _ID_AND_LIST = ("CLIENT", "ID"), ("CLIENT", "LIST")
 
 
-def eventually(check: Callable[..., T], *arguments: object) -> T:
+def eventually[T](check: Callable[..., T], *arguments: object) -> T:
     """Repeat a check until it passes. At the deadline, raise its last failure."""
     end_s = time.monotonic() + DEADLINE_S
     while True:
         try:
             return check(*arguments)
-        except (AssertionError, RedisError, OSError):
+        except AssertionError, RedisError, OSError:
             if time.monotonic() > end_s:
                 raise
         time.sleep(_POLL_S)

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 from urllib.parse import urlsplit
 
 from redis.exceptions import RedisError
@@ -25,8 +25,6 @@ CPUS = os.cpu_count() or 1
 DEADLINE_S = 25.0  # A generous reading of "within seconds".
 NO_REPLY = (RedisError, OSError)  # An error reply, a closed connection or a timeout.
 _POLL_S = 0.1
-
-_T = TypeVar("_T")
 
 
 class Violation(Exception):
@@ -97,7 +95,7 @@ class Cluster:
         server.proxy.partitioned = server.unreachable = False
         self._outage_ended_s = time.monotonic()
 
-    def wait(self, what: str, attempt: Callable[[], _T]) -> _T:
+    def wait[T](self, what: str, attempt: Callable[[], T]) -> T:
         """The first true result. Raises Violation."""
         began_s, deadline_s, last = time.monotonic(), DEADLINE_S, ""
         while True:

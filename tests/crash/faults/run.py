@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import NamedTuple, Self, TypeVar
+from typing import NamedTuple, Self
 
 from tests.crash.faults.cases import FAULTS, Case, every_fault, one_fault_each, sample
 from tests.crash.faults.cluster import CPUS, NO_REPLY, Violation
@@ -22,9 +22,6 @@ from tests.support.postgresql import Postgres, new_database
 JOBS = min(8 * CPUS, 64)  # A case mostly waits.
 _CONNECTIONS_PER_JOB = 30
 _ATTEMPTS = 2  # Timing decides whether some statements are sent at all.
-
-_T = TypeVar("_T")
-_R = TypeVar("_R")
 
 
 class Outcome(NamedTuple):
@@ -57,9 +54,9 @@ class Runner:
         """In the order in which they end."""
         return self._side_by_side(self._try, cases)
 
-    def _side_by_side(
-        self, work: Callable[[_T], _R], items: Iterable[_T]
-    ) -> Iterator[_R]:
+    def _side_by_side[T, R](
+        self, work: Callable[[T], R], items: Iterable[T]
+    ) -> Iterator[R]:
         pool = ThreadPoolExecutor(self._jobs)
         try:
             for done in as_completed([pool.submit(work, item) for item in items]):

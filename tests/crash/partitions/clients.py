@@ -139,7 +139,7 @@ class Client:
             reply, outcome = self._connection.read_response(), "ok"
         except ResponseError as error:
             reply, outcome = str(error), "failed"
-        except (RedisError, OSError):
+        except RedisError, OSError:
             self.close()
         times_ns = started_ns, time.monotonic_ns()
         operation = Operation(kind, tag, value, *times_ns, outcome, reply, self.name)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from felixresp.config import Settings
 from tests.crash.faults.cluster import overload
@@ -19,15 +18,13 @@ GAP_MAX_S = 2 * (LEASE_S + _UNREADY_S + REPLY_TIMEOUT_S + 2 * CONNECT_TIMEOUT_S)
 SETTLE_S = 2 * GAP_MAX_S  # Processes start meanwhile.
 _POLL_S = 0.1
 
-_T = TypeVar("_T")
-
 
 def stretched(seconds: float) -> float:
     """Longer on an overloaded machine."""
     return seconds * max(1, overload())
 
 
-def wait(what: str, condition: Callable[[], _T]) -> _T:
+def wait[T](what: str, condition: Callable[[], T]) -> T:
     """The first true result. Raises Broken."""
     began_s = time.monotonic()
     while not (result := condition()):

@@ -139,7 +139,7 @@ class Workload:
         try:
             with self._network.on(NODES[0]), Wire(PORT, password=PASSWORD) as wire:
                 return wire.call_many([["MULTI"], *commands, ["EXEC"]])[-1]
-        except (RedisError, OSError):
+        except RedisError, OSError:
             return None
 
 

@@ -39,7 +39,7 @@ def _lock(stack: ExitStack, name: str) -> IO[str]:
 def _is_alive(pid: str) -> bool:
     try:
         return ") Z " not in Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

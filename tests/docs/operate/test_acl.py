@@ -365,11 +365,11 @@ def test_a_cluster_client_finds_the_server(admin, cluster_port):
 def test_a_sentinel_client_finds_the_server(admin, sentinel_port):
     rule = extended("Sentinel clients")
     rule.create(admin)
-    sentinel = Sentinel([(HOST, sentinel_port)], sentinel_kwargs=LOGIN)
+    sentinel_client = Sentinel([(HOST, sentinel_port)], sentinel_kwargs=LOGIN)
 
-    with sentinel.master_for("mymaster", **LOGIN) as client:
+    with sentinel_client.master_for("mymaster", **LOGIN) as client:
         produce(client, KEY, GROUP)
-    with sentinel.sentinels[0] as client, client.pubsub() as news:
+    with sentinel_client.sentinels[0] as client, client.pubsub() as news:
         for question in "GET-MASTER-ADDR-BY-NAME", "SENTINELS":  # As ioredis asks.
             client.execute_command("SENTINEL", question, "mymaster")
         news.subscribe("+switch-master")

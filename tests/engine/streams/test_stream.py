@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import hypothesis.strategies as st
 import pytest
@@ -23,7 +22,6 @@ from tests.support.seeds import rounds
 
 pytestmark = pytest.mark.slow(everywhere=True)
 
-T = TypeVar("T")
 ENTRIES_MAX = 4  # of a node
 IDS = st.integers(0, 60)
 COUNTS = st.one_of(st.integers(1, 20), st.just(2**64))
@@ -243,7 +241,7 @@ class StreamMachine(RuleBasedStateMachine):
         if not node.resident:
             self.ledger.cache.load(node, *self.payloads[node])
 
-    def _run(self, verb: Callable[[], T]) -> T:
+    def _run[T](self, verb: Callable[[], T]) -> T:
         while True:
             before = self._looks()
             try:

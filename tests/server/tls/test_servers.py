@@ -116,11 +116,11 @@ def test_clients_of_sentinel_are_told_of_the_port_for_tls(
     start: Callable[..., Started], options: dict[str, Any]
 ) -> None:
     owner, other = start(), start()
-    sentinel = Sentinel([(HOST, other.sentinel_port)], sentinel_kwargs=options)
+    sentinel_client = Sentinel([(HOST, other.sentinel_port)], sentinel_kwargs=options)
 
-    with sentinel.master_for("mymaster", **options) as client:
+    with sentinel_client.master_for("mymaster", **options) as client:
         assert client.set("key", "value")
-    assert sentinel.discover_master("mymaster") == (HOST, owner.port)
+    assert sentinel_client.discover_master("mymaster") == (HOST, owner.port)
 
 
 @pytest.mark.slow

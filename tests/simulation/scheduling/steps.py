@@ -422,7 +422,7 @@ def trim(world: World) -> None:
     free = [i for i in sorted(model.entries) if not (spares and model.is_needed(i))]
     surplus = free[: max(0, len(model.entries) - length)]
     # As in Redis, the trim may stop at a node that has a needed entry.
-    front = sum(map(eq, surplus, sorted(model.entries)))
+    front = sum(map(eq, surplus, sorted(model.entries), strict=False))
     require(Promise.NEEDED_KEPT, front <= removed <= len(surplus), (removed, surplus))
     for id_ in surplus[:removed]:
         model.delete(id_)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
-from typing import TypeVar
 
 from felixresp.config import Settings
 from felixresp.storage.base import Recovered
@@ -16,10 +15,8 @@ from tests.storage.harness import StoreHarness
 from tests.support.postgresql import ALONE
 from tests.support.waiting import Deadline
 
-T = TypeVar("T")
 
-
-def on_link(
+def on_link[T](
     url: str, job: Callable[[Link], Awaitable[T]], allowed: Collection[str] = ALONE
 ) -> T:
     """Run the job on a connection such as a server has."""

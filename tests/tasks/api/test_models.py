@@ -16,12 +16,10 @@ from itertools import count
 from typing import (
     Annotated,
     Any,
-    Generic,
     Literal,
     NamedTuple,
     NotRequired,
     TypedDict,
-    TypeVar,
 )
 from uuid import UUID, uuid4
 
@@ -46,7 +44,6 @@ from pydantic.alias_generators import to_camel, to_pascal
 from felixresp.tasks import SerializationError
 from tests.tasks.api.test_arguments import echo_task
 
-T = TypeVar("T")
 RAW = b"\xff\x00\xfe"
 DAY = date(2027, 1, 2)
 PASSWORD = "hunter2"
@@ -94,7 +91,7 @@ class Mail(BaseModel):
     to: str | None = None
 
 
-class Page(BaseModel, Generic[T]):
+class Page[T](BaseModel):
     items: list[T]
     after: str | None = None
 
@@ -172,7 +169,7 @@ class Tree(Address, total=False):
     children: list[Tree]
 
 
-class Box(TypedDict, Generic[T]):
+class Box[T](TypedDict):
     item: T
 
 

@@ -82,7 +82,7 @@ def start(server, client, tmp_path, request):  # noqa: ARG001
 def has_ended(pid):
     try:
         return ") Z " in Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True
 
 

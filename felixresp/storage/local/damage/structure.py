@@ -379,4 +379,4 @@ def _key(page: bytes, at: int) -> bytes:
 
 
 def _is_ascending(keys: list[bytes]) -> bool:
-    return all(map(lt, keys, keys[1:]))
+    return all(map(lt, keys, keys[1:], strict=False))

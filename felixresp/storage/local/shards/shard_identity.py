@@ -35,7 +35,7 @@ def read_identity(folder: Path) -> Identity | None:
         found = json.loads(path.read_bytes())
         numbers = (int(found[name]) for name in ("shard", "first_slot", "last_slot"))
         return Identity(str(found["store"]), *numbers, bool(found["narrowed"]))  # type: ignore[call-arg, arg-type]
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except PermissionError as error:
         raise unusable(folder, error) from None
@@ -109,6 +109,6 @@ def require_identity(folder: Path, expected: Identity, map_path: Path) -> None:
 
     # Store IDs are random, so one that differs in a single character is damaged, not
     # another store's. A repair can fix that.
-    if found and sum(map(ne, found.store, expected.store)) == 1:
+    if found and sum(map(ne, found.store, expected.store, strict=False)) == 1:
         msg = with_repair(msg, folder)
     raise Misplaced(msg)

@@ -124,7 +124,7 @@ def _repair_map(
 def _identity(folder: Path) -> Identity | None:
     try:
         return read_identity(folder)
-    except (Corrupt, Misplaced):
+    except Corrupt, Misplaced:
         return None
 
 

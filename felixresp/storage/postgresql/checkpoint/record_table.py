@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from felixresp.config import MiB
 from felixresp.engine.collections.deltas import DeltaSnapshot
@@ -111,8 +111,6 @@ from unnest($1::bytea[]) as wanted, lateral (
 ) as record
 """
 
-_T = TypeVar("_T")
-
 
 class RecordTable(Records):
     """Reads and writes the primary's checkpoints.
@@ -193,7 +191,7 @@ class RecordTable(Records):
     def _fetch(self, query: str, *args: object) -> list[Any]:
         return self._read(lambda link: link.fetch(query, *args))
 
-    def _read(self, job: Callable[[Link], Awaitable[_T]]) -> _T:
+    def _read[T](self, job: Callable[[Link], Awaitable[T]]) -> T:
         """Run a read, with retries. Raises NoAnswer."""
         budget_s = _LOAD_S if self.loading else _READ_S
         try:

@@ -280,7 +280,7 @@ class Address:
                 max_cached_statement_lifetime=0,
             )
             return await without_cycles(connecting)
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             url.check_tls_files()
             raise
         except asyncpg.PostgresError as error:

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from threading import Thread
-from typing import Any, TypeVar
+from typing import Any
 
 from felixresp.storage.postgresql.connection.resolver import ResolvingLoop
 from felixresp.system.liveness import may_block
-
-_T = TypeVar("_T")
 
 
 class IOThread:
@@ -21,7 +19,9 @@ class IOThread:
         )
         self._thread.start()
 
-    def call(self, work: Coroutine[Any, Any, _T], timeout_s: float | None = None) -> _T:
+    def call[T](
+        self, work: Coroutine[Any, Any, T], timeout_s: float | None = None
+    ) -> T:
         """Run the coroutine and block for its result. On a timeout it is cancelled."""
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
@@ -34,7 +34,7 @@ class IOThread:
             # The future holds the error, whose traceback holds this frame: a cycle.
             del future
 
-    def start(self, work: Coroutine[Any, Any, _T]) -> asyncio.Future[_T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Run the coroutine; the future belongs to the caller's event loop."""
         return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))
 

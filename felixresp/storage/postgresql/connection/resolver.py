@@ -17,7 +17,7 @@ from contextvars import ContextVar
 from copy import copy
 from functools import lru_cache
 from threading import Lock, Thread
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from felixresp.clock import seconds
 from felixresp.system.base_loop import BaseLoop
@@ -28,7 +28,6 @@ _NAMES_MAX: Final = 1024
 
 AddressInfo = tuple[Any, ...]  # An item of getaddrinfo's list.
 _Answer = list[AddressInfo] | Exception
-_T = TypeVar("_T")
 
 
 class _Name:
@@ -104,7 +103,7 @@ class ResolvingLoop(BaseLoop):
         return await (name.resolve() if attempts is None else attempts.resolve(name))
 
 
-def run_with_resolver(work: Coroutine[Any, Any, _T]) -> _T:
+def run_with_resolver[T](work: Coroutine[Any, Any, T]) -> T:
     """Like ``asyncio.run``, for work that connects to a host by its name."""
     with asyncio.Runner(loop_factory=ResolvingLoop) as runner:
         return runner.run(work)

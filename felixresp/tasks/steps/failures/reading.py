@@ -174,7 +174,7 @@ def _stand_in(
     def snapshot(attribute: str) -> object:
         try:
             return _read_snapshot(lost[attribute], step, attribute, refuse)
-        except (LookupError, ValueError):  # A deploy has changed an enum.
+        except LookupError, ValueError:  # A deploy has changed an enum.
             refuse(attribute)
 
     def unknown(error: Exception, attribute: str) -> object:
@@ -215,7 +215,7 @@ def _validation_error(
         line = error | {"loc": tuple(error["loc"]), "input": error.get("input")}
         try:
             ValidationError.from_exception_data(title, [cast(Any, line)])
-        except (KeyError, TypeError):  # The error's type is not one of pydantic's own.
+        except KeyError, TypeError:  # The error's type is not one of pydantic's own.
             line["type"] = PydanticCustomError(
                 error["type"], error["msg"], error.get("ctx")
             )

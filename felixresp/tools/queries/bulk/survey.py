@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
-from felixresp.client.round_trips import RoundTrips, T
+from felixresp.client.round_trips import RoundTrips
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.bulk.scan_page import scan_page
 from felixresp.tools.queries.connection import Arg
@@ -198,6 +198,6 @@ class Selection(Survey):
         )
 
 
-def _first_middle_last(items: Sequence[T]) -> list[T]:
+def _first_middle_last[T](items: Sequence[T]) -> list[T]:
     positions = sorted({0, len(items) // 2, len(items) - 1})
     return [items[at] for at in positions] if items else []

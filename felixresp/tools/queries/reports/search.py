@@ -55,7 +55,7 @@ class Result:
                 return "error", as_bytes(error)
             value = record["return_value" if self.key else "result"]
             return "return value", as_bytes(json.dumps(value, ensure_ascii=False))
-        except (AttributeError, KeyError, RecursionError, ValueError):
+        except AttributeError, KeyError, RecursionError, ValueError:
             return "record", self.value
 
 

@@ -3,25 +3,22 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Generic, TypeVar
-
-_Value = TypeVar("_Value")
 
 
-class LRUCache(OrderedDict[str, _Value], Generic[_Value]):
+class LRUCache[Value](OrderedDict[str, Value]):
     """``use`` and ``keep`` mark an item as recently used; ``get`` does not."""
 
     def __init__(self, capacity: int) -> None:
         super().__init__()
         self._capacity = capacity
 
-    def use(self, name: str) -> _Value | None:
+    def use(self, name: str) -> Value | None:
         if name not in self:
             return None
         self.move_to_end(name)
         return self[name]
 
-    def keep(self, name: str, value: _Value) -> _Value | None:
+    def keep(self, name: str, value: Value) -> Value | None:
         """Store a value, and return the evicted one, if any."""
         self[name] = value
         self.move_to_end(name)

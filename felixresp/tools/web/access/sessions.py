@@ -90,7 +90,7 @@ class Sessions:
                 await self._require_password("default")
         except (NoPassword, Denied) as error:
             return str(error)
-        except (Unreachable, TimeoutError):
+        except Unreachable, TimeoutError:
             pass
         return ""
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 from felixresp.config import MiB, Settings
 from felixresp.engine.changes import Change
@@ -22,7 +21,6 @@ from felixresp.storage.local.lmdb_file import CheckpointFile
 from felixresp.storage.replay import Replay
 
 _CACHE_BYTES = 16 * MiB
-_T = TypeVar("_T")
 
 
 class Dataset:
@@ -43,7 +41,7 @@ class Dataset:
     def _read(self, value: Value, nodes: Iterable[Evictable]) -> None:
         self._database.read(value.number, nodes, self._cache)
 
-    def run(self, verb: Callable[[], _T]) -> _T:
+    def run[T](self, verb: Callable[[], T]) -> T:
         """Call an engine function, again after loading any nodes that it needs."""
         self._cache.shrink(_CACHE_BYTES)
         while True:
