@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
-from felixresp.client.errors import ReplyError
+from felixresp.client.errors import lacks_permission
 from felixresp.client.reply_maps import named
 from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.diagnosis.overview import Stream
@@ -48,8 +48,8 @@ class OtherGroups:
         try:
             (rows,) = yield from ask(("XINFO", "GROUPS", stream.key))
             names = [named(row)["name"] for row in as_bytes(rows)]
-        except ReplyError as error:
-            if len(names) < stream.group_count or not _is_denied(error):
+        except Exception as error:  # Each client has its own class.
+            if len(names) < stream.group_count or not lacks_permission(error):
                 raise
 
         own = self._selection.group
@@ -65,8 +65,8 @@ class OtherGroups:
         for state in _NEEDED_STATES:
             try:
                 count = yield from self._count_in_state(batch.key, group, state, ids)
-            except ReplyError as error:
-                if not _is_denied(error):
+            except Exception as error:  # Each client has its own class.
+                if not lacks_permission(error):
                     raise
                 self.losses[group]["unchecked"] += len(ids)
                 return
@@ -93,7 +93,3 @@ class OtherGroups:
             beyond = [id_ for id_ in found if id_ > ids[-1]]
             self._next_ids[scan] = min(beyond, default=int(cursor, 16) or MAX_ID + 1)
         return count
-
-
-def _is_denied(error: ReplyError) -> bool:
-    return str(error).startswith("NOPERM")
