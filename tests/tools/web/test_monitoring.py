@@ -42,6 +42,7 @@ def read(url: str) -> str:
             told: bytes = answer.read()
             return told.decode()
     except HTTPError as error:
+        error.close()
         if error.code != HTTPStatus.SERVICE_UNAVAILABLE:
             raise
     except URLError:
