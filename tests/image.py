@@ -32,7 +32,8 @@ CERTIFICATES = "pip-certificates.crt"
 TRUSTING = ("PIP_CERT", "NODE_EXTRA_CA_CERTS")
 # As a container has them; a network that has only itself.
 APART = ("unshare", "--net", "--pid", "--fork", "--kill-child", "--mount", "--")
-WITH_ITSELF = 'mount -t proc proc "$1/proc"; ip link set lo up; shift; exec "$@"'
+WITH_PROC = 'mount -t proc proc "$1/proc"; shift; exec "$@"'
+WITH_ITSELF = f"ip link set lo up; {WITH_PROC}"
 
 
 class Stage:
@@ -55,7 +56,9 @@ class Stage:
         if "PIP_CERT" in os.environ:  # So this machine reaches the package indexes.
             shutil.copy(os.environ["PIP_CERT"], self.folder / CERTIFICATES)
             machine += [f"{name}=/{CERTIFICATES}" for name in TRUSTING]
-        subprocess.run(self.inside([*machine, *command]), check=True)
+        shell = ["sh", "-ec", WITH_PROC, "sh", str(self.folder)]
+        step = self.inside([*machine, *command])
+        subprocess.run(["unshare", "--mount", "--", *shell, *step], check=True)
 
     def start(self, command: Sequence[str]) -> subprocess.Popen[str]:
         """As process 1 of a container."""
