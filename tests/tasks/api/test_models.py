@@ -16,10 +16,12 @@ from itertools import count
 from typing import (
     Annotated,
     Any,
+    Generic,
     Literal,
     NamedTuple,
     NotRequired,
     TypedDict,
+    TypeVar,
 )
 from uuid import UUID, uuid4
 
@@ -44,6 +46,7 @@ from pydantic.alias_generators import to_camel, to_pascal
 from felixresp.tasks import SerializationError
 from tests.tasks.api.test_arguments import echo_task
 
+T = TypeVar("T")  # Applications declare generic classes in both ways.
 RAW = b"\xff\x00\xfe"
 DAY = date(2027, 1, 2)
 PASSWORD = "hunter2"
@@ -91,7 +94,7 @@ class Mail(BaseModel):
     to: str | None = None
 
 
-class Page[T](BaseModel):
+class Page(BaseModel, Generic[T]):  # noqa: UP046
     items: list[T]
     after: str | None = None
 
@@ -169,8 +172,12 @@ class Tree(Address, total=False):
     children: list[Tree]
 
 
-class Box[T](TypedDict):
+class Box(TypedDict, Generic[T]):  # noqa: UP046
     item: T
+
+
+class Crate[Item](TypedDict):
+    item: Item
 
 
 class Room(TypedDict):
@@ -246,6 +253,7 @@ ARRIVE = [
     (Address, {"since": DAY}),
     (list[Tree] | None, [{"since": DAY, "children": [{"since": DAY, "floor": 1}]}]),
     (Box[date], {"item": DAY}),
+    (Crate[date], {"item": DAY}),
     (StoreHarness, StoreHarness([{"since": DAY}])),
     (Point, Point(1)),
     (Decimal, Decimal("1.500")),
