@@ -18,11 +18,11 @@ import redis
 from felixresp.worker import Job
 from tests.docs.support.commands import lines, paste
 from tests.docs.support.pages import NO_SERVER, Page, local
+from tests.support.children import has_ended
 from tests.support.needs import NODE_MODULES, needs
 from tests.support.repository import ROOT
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, until
-from tests.tasks.worker.conftest import has_ended
 
 EXAMPLE = local("".join(Page("guides/testing.md").blocks("python")), NO_SERVER)
 TWO_TESTS = """

@@ -1,4 +1,4 @@
-"""The children of a process."""
+"""The children of a process, and whether a process has ended."""
 
 import os
 import signal
@@ -15,6 +15,14 @@ def children(parent: int) -> list[int]:
             if int(fields[1]) == parent:
                 found.append(int(folder.name))
     return found
+
+
+def has_ended(pid: int | str) -> bool:
+    """Tell whether the process is gone or a zombie."""
+    try:
+        return ") Z " in Path(f"/proc/{pid}/stat").read_text()
+    except FileNotFoundError, ProcessLookupError:
+        return True
 
 
 def kill_with_descendants(pid: int) -> None:

@@ -6,7 +6,6 @@ import os
 import subprocess
 import sys
 from contextlib import chdir
-from pathlib import Path
 
 import pytest
 
@@ -77,13 +76,6 @@ def start(server, client, tmp_path, request):  # noqa: ARG001
         command.process.wait()
         print(command.log)
     sample.app.close()
-
-
-def has_ended(pid):
-    try:
-        return ") Z " in Path(f"/proc/{pid}/stat").read_text()
-    except FileNotFoundError, ProcessLookupError:
-        return True
 
 
 def dead_letters(client, count):

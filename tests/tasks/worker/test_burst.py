@@ -9,10 +9,11 @@ from types import SimpleNamespace
 import pytest
 
 from felixresp.tasks.worker import Options, burst, run
+from tests.support.children import has_ended
 from tests.support.server_process import ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import SAMPLE, has_ended
+from tests.tasks.worker.conftest import SAMPLE
 
 SHORT = "import felixresp.tasks.worker.burst as b; b.EMPTY_S = 0.1"
 SHOP = """

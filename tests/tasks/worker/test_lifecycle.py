@@ -6,9 +6,10 @@ import signal
 
 import pytest
 
+from tests.support.children import has_ended
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import also_preloaded, has_ended
+from tests.tasks.worker.conftest import also_preloaded
 
 pytestmark = pytest.mark.slow
 _APP = "from felixresp.tasks import App\napp = App()\napp.task(name='x')(lambda: 0)\n"

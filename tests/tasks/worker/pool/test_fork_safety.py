@@ -10,10 +10,10 @@ from contextlib import closing
 
 import pytest
 
+from tests.support.children import has_ended
 from tests.support.postgresql import new_database
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import has_ended
 
 slow = pytest.mark.slow
 SHOP = """

@@ -10,9 +10,10 @@ from types import SimpleNamespace
 import pytest
 
 from felixresp.tasks.worker.pool import oom_guard
+from tests.support.children import has_ended
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import also_preloaded, dead_letters, has_ended
+from tests.tasks.worker.conftest import also_preloaded, dead_letters
 
 pytestmark = pytest.mark.slow
 CONTAINER = """

@@ -12,12 +12,12 @@ import pytest
 
 from felixresp.system import orphans
 from felixresp.tasks.worker import Options, run
-from tests.support.children import children
+from tests.support.children import children, has_ended
 from tests.support.postgresql import new_database
 from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import SAMPLE, dead_letters, has_ended
+from tests.tasks.worker.conftest import SAMPLE, dead_letters
 
 slow = pytest.mark.slow
 SHOP = """

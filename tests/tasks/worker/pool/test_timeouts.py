@@ -6,9 +6,10 @@ import signal
 
 import pytest
 
+from tests.support.children import has_ended
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import also_preloaded, dead_letters, has_ended
+from tests.tasks.worker.conftest import also_preloaded, dead_letters
 
 TIMEOUT = "TaskTimeout: the task ran longer than its timeout of 0.5 s\n"
 
