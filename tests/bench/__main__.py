@@ -52,7 +52,7 @@ from tests.bench.streams import (
 from tests.bench.tasks import brokers, compare, joins, outbox
 from tests.support.needs import REFERENCE_REDIS, missing
 
-type Subparsers = "argparse._SubParsersAction[argparse.ArgumentParser]"
+type Subparsers = argparse._SubParsersAction[argparse.ArgumentParser]
 type Run = Callable[[argparse.Namespace], Iterator[str]]
 
 _PEERS = REFERENCE_REDIS  # and Valkey

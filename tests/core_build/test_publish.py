@@ -21,7 +21,7 @@ ADDRESS = "https://git.example/team/felixresp"
 PLAIN = "felixresp-1.0-py3-none-any.whl"
 COMPILED = "felixresp-1.0-cp315-cp315-manylinux_2_34_x86_64.whl"
 SOURCES = {"felixresp/app.py": "1", "felixresp-1.0.dist-info/METADATA": "1"}
-CORE = {"felixresp__mypyc.cpython-311.so": "", "felixresp/app.cpython-311.so": ""}
+CORE = {"felixresp__mypyc.cpython-315.so": "", "felixresp/app.cpython-315.so": ""}
 
 
 @pytest.fixture(autouse=True)

@@ -25,7 +25,7 @@ class Authority:
         self._directory = directory
         self.file, self._key = directory / f"{name}.crt", directory / f"{name}.key"
         files = "-keyout", self._key, "-out", self.file
-        # Python refuses other authorities.
+        # Python refuses an authority without keyUsage.
         subject = "-subj", f"/CN={name}", "-addext", "keyUsage=critical,keyCertSign"
         run_openssl("req", "-x509", *_KEY, *files, *subject)
 

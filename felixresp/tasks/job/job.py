@@ -72,7 +72,7 @@ class StoredName(NamedTuple):
     value: str
 
 
-class Job(Generic[R_co]):  # noqa: UP046  # Its covariance is public.
+class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
     """A handle to an enqueued job, from ``Task.enqueue``, ``get_result`` or ``find``.
 
     The attributes are a snapshot, which ``refresh()`` and ``result()`` update. Every

@@ -67,7 +67,7 @@ def opened(copy: JournalHarness, state: dict[str, Any]) -> str:
 
 
 def test_a_segment_may_be_the_last_thing_that_is_mapped(tmp_path: Path) -> None:
-    """In a process of its own: a read past the end would crash it."""
+    """A read past the end would crash the process, so the test starts its own."""
     segment = tmp_path / "segment"
     segment.write_bytes(bytes(64 * 1024))
     program = f"""

@@ -217,7 +217,7 @@ def test_annotations_are_not_evaluated_before_the_first_call(app, worker):
 
 
 def test_only_the_codec_asks_inspect_for_a_signature():
-    """That raises NameError for a name that is defined later."""
+    """inspect.signature raises NameError for a name that is defined later."""
     sources = Path(felixresp.__file__).parent.rglob("*.py")
 
     asking = [one.name for one in sources if "inspect.signature(" in one.read_text()]

@@ -48,7 +48,7 @@ class OtherGroups:
         try:
             (rows,) = yield from ask(("XINFO", "GROUPS", stream.key))
             names = [named(row)["name"] for row in as_bytes(rows)]
-        except Exception as error:  # Each client has its own class.
+        except Exception as error:  # The dashboard raises redis-py's errors.
             if len(names) < stream.group_count or not lacks_permission(error):
                 raise
 
@@ -65,7 +65,7 @@ class OtherGroups:
         for state in _NEEDED_STATES:
             try:
                 count = yield from self._count_in_state(batch.key, group, state, ids)
-            except Exception as error:  # Each client has its own class.
+            except Exception as error:  # The dashboard raises redis-py's errors.
                 if not lacks_permission(error):
                     raise
                 self.losses[group]["unchecked"] += len(ids)
