@@ -43,6 +43,7 @@ from pydantic import (
 )
 from pydantic.alias_generators import to_camel, to_pascal
 
+from felixresp.system.gc_tuning import gc_paused
 from felixresp.tasks import SerializationError
 from tests.tasks.api.test_arguments import echo_task
 
@@ -292,7 +293,6 @@ REFUSED = [
         changed(Stateful(), lambda model: setattr(model, "_token", "a")),
         "the private attribute _token would be lost; make it a field",
     ),
-    (Any, changed([], lambda items: items.append(items)), ".*"),
 ]
 
 
@@ -343,6 +343,15 @@ def test_an_equal_value_arrives_as_annotated(app, worker, annotation, value, exp
 def test_a_change_is_refused_with_its_cause(app, annotation, value, cause):
     with pytest.raises(SerializationError, match=f"'value' of .*echo: {cause}"):
         echo_task(app, annotation).enqueue(value)
+
+
+def test_a_value_that_contains_itself_is_refused(app):
+    echo, cycle = echo_task(app, Any), []
+    cycle.append(cycle)
+
+    # A collection at the recursion limit would fail in the __del__ of old clients.
+    with gc_paused(), pytest.raises(SerializationError, match="it contains itself"):
+        echo.enqueue(cycle)
 
 
 @pytest.mark.parametrize("annotation", [int, Secret[int], Login, Change])

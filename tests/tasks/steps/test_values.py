@@ -20,6 +20,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from felixresp.system.gc_tuning import gc_paused
 from felixresp.tasks import SerializationError, codec, current_job
 from felixresp.tasks.steps.values import codec_for, codec_of, record_of
 
@@ -93,17 +94,23 @@ def test_a_deploy_may_add_an_annotation():
 
 
 def test_other_values_and_stored_names_are_refused():
-    cycle = []
-    cycle.append(cycle)
     for value, hint, message in (
         ([Booking(DATE)], Any, "a Booking cannot be stored without its type"),
         (DATE, str, "this date would arrive as str"),
-        (cycle, Any, "the result of a"),
     ):
         with pytest.raises(SerializationError, match=message):
             stored(value, hint)
     with pytest.raises(SerializationError, match="stored types cannot be read"):
         codec_for(Any, "a").decode_result({"return_value": "1", "types": ["os.getenv"]})
+
+
+def test_a_result_that_contains_itself_is_refused():
+    cycle = []
+    cycle.append(cycle)
+
+    # A collection at the recursion limit would fail in the __del__ of old clients.
+    with gc_paused(), pytest.raises(SerializationError, match="the result of a"):
+        stored(cycle, Any)
 
 
 class Shop:
