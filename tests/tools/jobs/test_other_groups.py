@@ -9,6 +9,7 @@ import pytest
 from felixresp.tools.queries.bulk import other_groups
 from tests.tools.jobs.conftest import HOUR_MS
 from tests.tools.jobs.failures import KEYS, add, counts, create, fail
+from tests.tools.web.reader import Reader
 
 pytestmark = pytest.mark.slow(everywhere=True)
 
@@ -168,3 +169,27 @@ def test_a_group_that_the_user_may_not_see_counts(redis, call, server):
 
     assert "billing may lose 3 jobs" in call(f"{cancel} --yes", status=1)
     assert "3 jobs cancelled." in call(f"{cancel} --yes --for-all-groups")
+
+
+@pytest.mark.parametrize(
+    ("limit", "warning"),
+    [
+        ("group:*/workers", "billing may lose 3 jobs"),
+        ("-xinfo", "billing would lose 3 unfinished"),
+    ],
+)
+def test_the_dashboard_names_the_group_to_a_limited_user(redis, server, limit, warning):
+    create(redis)
+    fail(redis, KEYS[2], "send", 3, "down")
+    redis.xgroup_create(KEYS[2], "billing", 0)
+    rules = "on", ">secret", "~*", "+@all", limit
+    redis.execute_command("ACL SETUSER", "team", "reset", *rules)
+
+    with Reader(server.url, requires_sign_in=True) as reader:
+        reader.sign_in("team", "secret")
+        page = reader.get("/jobs?key=shop&group=workers&state=retrying")
+        question = reader.send(
+            page.forms["select"], ("do", "cancel"), ("which", "match")
+        )
+
+    assert warning in question.text

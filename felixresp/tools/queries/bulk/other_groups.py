@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
-from felixresp.client.errors import lacks_permission
+from felixresp.client.errors import ReplyError, lacks_permission
 from felixresp.client.reply_maps import named
 from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.diagnosis.overview import Stream
@@ -48,7 +48,7 @@ class OtherGroups:
         try:
             (rows,) = yield from ask(("XINFO", "GROUPS", stream.key))
             names = [named(row)["name"] for row in as_bytes(rows)]
-        except Exception as error:  # The dashboard raises redis-py's errors.
+        except ReplyError as error:
             if len(names) < stream.group_count or not lacks_permission(error):
                 raise
 
@@ -65,7 +65,7 @@ class OtherGroups:
         for state in _NEEDED_STATES:
             try:
                 count = yield from self._count_in_state(batch.key, group, state, ids)
-            except Exception as error:  # The dashboard raises redis-py's errors.
+            except ReplyError as error:
                 if not lacks_permission(error):
                     raise
                 self.losses[group]["unchecked"] += len(ids)
