@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO
 
 from felixresp.tasks import App, current_job
+from tests.support.children import has_ended
 
 app = App()
 # Kills use up attempts, so the tasks that must succeed have no limit.
@@ -36,13 +37,6 @@ def _lock(stack: ExitStack, name: str) -> IO[str]:
     return file
 
 
-def _is_alive(pid: str) -> bool:
-    try:
-        return ") Z " not in Path(f"/proc/{pid}/stat").read_text()
-    except FileNotFoundError, ProcessLookupError:
-        return False
-
-
 @contextmanager
 def watched(number: int, key: str, attempt: int) -> Iterator[None]:
     """A job may start again for a retry, or if the process of its last run is gone."""
@@ -53,7 +47,7 @@ def watched(number: int, key: str, attempt: int) -> Iterator[None]:
         runs.seek(0)
         for last in runs.readlines()[-1:]:
             pid, failed_attempt = last.split()
-            if _is_alive(pid) and not 0 < int(failed_attempt) < attempt:
+            if not has_ended(pid) and not 0 < int(failed_attempt) < attempt:
                 _note("needless", number)
         runs.write(f"{os.getpid()} 0\n")
         _note("started", number)
