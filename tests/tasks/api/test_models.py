@@ -349,7 +349,8 @@ def test_a_value_that_contains_itself_is_refused(app):
     echo, cycle = echo_task(app, Any), []
     cycle.append(cycle)
 
-    # A collection at the recursion limit would fail in the __del__ of old clients.
+    # A garbage collection at the recursion limit would fail the test: the __del__ of
+    # earlier tests' clients raises RecursionError there.
     with gc_paused(), pytest.raises(SerializationError, match="it contains itself"):
         echo.enqueue(cycle)
 

@@ -108,7 +108,8 @@ def test_a_result_that_contains_itself_is_refused():
     cycle = []
     cycle.append(cycle)
 
-    # A collection at the recursion limit would fail in the __del__ of old clients.
+    # A garbage collection at the recursion limit would fail the test: the __del__ of
+    # earlier tests' clients raises RecursionError there.
     with gc_paused(), pytest.raises(SerializationError, match="the result of a"):
         stored(cycle, Any)
 
