@@ -22,7 +22,9 @@ from felixresp.client.setting_values import group_settings_of
 from felixresp.job_format import (
     CELERY_FOLLOW_MAX_MS,
     CELERY_IN_FLIGHT_MAX,
+    DUE_FIELD,
     GROUP,
+    is_task_stream,
     side_key,
 )
 from felixresp.worker.client import advised_error, is_full, is_transient
@@ -130,7 +132,7 @@ class Streams:
         """
         key = self._prefix + queue
         if found := self._ask(queue, "XCFGGET", key):
-            if _as_dict(found)[b"unique-field"] == b"unique":
+            if is_task_stream(_as_dict(found)[b"unique-field"]):
                 msg = (
                     f"{queue} is a queue of felixresp.tasks: give Celery another queue"
                     " or database"
@@ -142,7 +144,7 @@ class Streams:
             raise _list_in_the_way(queue)
 
         expiry_ms = self.expiry_ms.get(queue)
-        stream = "XCFGSET", key, "DUE-FIELD", "run_after", "RETENTION", "QUEUE"
+        stream = "XCFGSET", key, "DUE-FIELD", DUE_FIELD, "RETENTION", "QUEUE"
         try:
             settings = _SETTINGS | ({} if expiry_ms else self._checked_settings(key))
             self._transaction(

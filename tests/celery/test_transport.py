@@ -274,7 +274,11 @@ def test_a_list_in_the_way_is_named_and_left(shop, key):
     assert shop.client.keys() == [key]
 
 
-def test_celery_and_the_task_api_refuse_each_others_queues(shop, server):
+@pytest.mark.parametrize(
+    "settings", [{}, {"follow-max-ms": 7_200_000}, {"max-in-flight": 10}]
+)
+def test_celery_and_the_task_api_refuse_each_others_queues(shop, server, settings):
+    shop.app.conf.broker_transport_options = {"group_settings": settings}
     app = App(server.url)
     shop.callback(app.close)
 

@@ -12,12 +12,13 @@ from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import existing_queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.reply_maps import named
-from felixresp.job_format import CELERY_FOLLOW_MAX_MS, GROUP
+from felixresp.client.round_trips import fields_of
+from felixresp.job_format import CELERY, GROUP, library_of
 from felixresp.text.escaping import printable
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.jobs import new_fields, stream_for
+from felixresp.tools.queries.text_replies import as_text
 
 _DESCRIPTION = (
     "Enqueue a call of a task, or a job with any fields. The queue must exist."
@@ -86,8 +87,7 @@ def _run(server: Client, args: Namespace) -> int:
 
 
 def _is_of_celery(server: Client, key: bytes) -> bool:
-    """Recognize a Celery queue by the follow-max-ms that Celery's workers set."""
     with suppress(ReplyError):  # The group is missing, or the user may not see it.
-        reply = server.ask("XGROUP", "CONFIG", "GET", key, GROUP, "follow-max-ms")
-        return b"%d" % CELERY_FOLLOW_MAX_MS in named(reply).values()
+        reply = server.ask("XGROUP", "CONFIG", "GET", key, GROUP, "*")
+        return library_of(GROUP, fields_of(as_text(reply))) == CELERY
     return False

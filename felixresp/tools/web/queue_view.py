@@ -6,13 +6,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from felixresp.client.reply_maps import named, read_map
-from felixresp.job_format import CELERY_FOLLOW_MAX_MS
+from felixresp.job_format import CELERY, library_of
 from felixresp.text.escaping import printable
 from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.finding import AmbiguousID, find_job
 from felixresp.tools.queries.jobs import SUCCEEDED, Job
 from felixresp.tools.queries.queues import ask_each
 from felixresp.tools.queries.queues.lookup import QueueGroup
+from felixresp.tools.queries.text_replies import as_text
 from felixresp.tools.web.visit import Message, Visit
 
 # What is offered for a stream without groups: the server tells a user's permissions
@@ -41,8 +42,11 @@ class QueueView:
 
     @property
     def is_of_celery(self) -> bool:
-        marks = (one.settings.get("follow-max-ms") for one in self.described.values())
-        return b"%d" % CELERY_FOLLOW_MAX_MS in marks
+        for one in self.described.values():
+            settings = {name: as_text(value) for name, value in one.settings.items()}
+            if library_of(as_text(self.group), settings) == CELERY:
+                return True
+        return False
 
     @property
     def has_keys(self) -> bool:

@@ -5,6 +5,7 @@ import socket
 import pytest
 from redis.exceptions import ResponseError
 
+from felixresp.client.reply_maps import named
 from tests.support.waiting import until
 
 
@@ -108,3 +109,14 @@ def test_a_running_worker_leaves_a_name_that_celery_has_got_meanwhile(fleet, cli
     fleet.wait()
 
     assert not client.exists("mail")
+
+
+def test_a_changed_task_queue_does_not_pass_for_celerys(app, client):
+    app.configure_queue("mail", claims_follow="connection")
+    app.set_up("mail")
+    client.execute_command("XGROUP CONFIG SET mail workers max-attempts 5")
+
+    app.set_up("mail")
+
+    reply = client.execute_command("XGROUP CONFIG GET mail workers max-attempts")
+    assert named(reply) == {"max-attempts": "0"}

@@ -141,9 +141,15 @@ def test_a_mistake_enqueues_nothing(call, redis, args, error):
     assert (redis.keys(), redis.xlen("mail")) == (["mail"], 3)
 
 
-def test_a_celery_queue_takes_only_celerys_messages(call, redis):
+@pytest.mark.parametrize(
+    "mark",
+    [
+        f"follow-max-ms {CELERY_FOLLOW_MAX_MS}",
+        "claims-follow connection priority-field priority max-in-flight 2147483647",
+    ],
+)
+def test_a_celery_queue_takes_only_celerys_messages(call, redis, mark):
     redis.xgroup_create("celery", "workers", mkstream=True)
-    mark = f"follow-max-ms {CELERY_FOLLOW_MAX_MS}"
     redis.execute_command(f"XGROUP CONFIG SET celery workers {mark}")
 
     for job in "shop.add", "--field kind=ping":

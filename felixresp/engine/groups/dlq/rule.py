@@ -9,33 +9,12 @@ from __future__ import annotations
 from typing import Final
 
 from felixresp.config import Settings
-from felixresp.job_format import CELERY_FOLLOW_MAX_MS, CELERY_IN_FLIGHT_MAX, GROUP
+from felixresp.job_format import library_of
 
 RULE: Final = "dead-letters-full"
 BLOCK: Final = "block"
 KEEP: Final = "keep"
 DISCARD_OLD: Final = "discard-old"
-
-_WORKERS: Final = GROUP.encode()
-# How to recognise a task queue: the group's name, and settings that its library stores.
-_TASK_QUEUES: Final = (
-    (
-        _WORKERS,
-        {"key-field": "key", "priority-field": "priority", "max-attempts": "0"},
-    ),
-    (b"taskiq", {"claims-follow": "connection"}),
-    # Celery's queues have two rows, because an application may override the settings of
-    # either.
-    (_WORKERS, {"follow-max-ms": str(CELERY_FOLLOW_MAX_MS)}),
-    (
-        _WORKERS,
-        {
-            "claims-follow": "connection",
-            "priority-field": "priority",
-            "max-in-flight": str(CELERY_IN_FLIGHT_MAX),
-        },
-    ),
-)
 
 
 def with_default_rule(
@@ -54,7 +33,4 @@ def with_default_rule(
     if own.get("max-dead-letters", limit) != limit:
         return own
 
-    for group_name, typical_settings in _TASK_QUEUES:
-        if name == group_name and typical_settings.items() <= own.items():
-            return {**own, RULE: KEEP}
-    return own
+    return {**own, RULE: KEEP} if library_of(name.decode("latin-1"), own) else own

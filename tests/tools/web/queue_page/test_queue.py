@@ -182,14 +182,20 @@ def test_jobs_that_die_in_a_recovery_loop_name_mode_redis(reader, redis, page) -
     assert "XGROUP CONFIG SET resize thumbs mode redis" in reader.get(page).text
 
 
-def test_a_celery_queue_takes_no_job_from_the_form(reader, redis):
+@pytest.mark.parametrize(
+    "mark",
+    [
+        f"follow-max-ms {CELERY_FOLLOW_MAX_MS}",
+        "claims-follow connection priority-field priority max-in-flight 2147483647",
+    ],
+)
+def test_a_celery_queue_takes_no_job_from_the_form(reader, redis, mark):
     redis.xgroup_create("celery", "workers", "0", mkstream=True)
     form = reader.get(reader.get("/queue?key=celery").links["Enqueue…"]).forms[
         "enqueue"
     ]
     confirmation = reader.send(form, ("task", "shop.send")).forms["enqueue"]
-    mark = "follow-max-ms", CELERY_FOLLOW_MAX_MS
-    redis.execute_command("XGROUP", "CONFIG", "SET", "celery", "workers", *mark)
+    redis.execute_command(f"XGROUP CONFIG SET celery workers {mark}")
 
     assert "Enqueue…" not in reader.get("/queue?key=celery").links
     for page in reader.get("/enqueue?key=celery"), reader.send(confirmation):
