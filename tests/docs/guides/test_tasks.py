@@ -329,8 +329,8 @@ def test_a_history_can_be_searched(shop, shell):
     assert "bob@" not in shell.look(search)
 
 
-@pytest.mark.parametrize(("unique_per", "jobs"), [(None, 1), ("task", 2)])
-def test_a_unique_value_counts_for_the_whole_queue(shop, unique_per, jobs):
+@pytest.mark.parametrize(("unique_per", "jobs"), [(None, 2), ("queue", 1)])
+def test_a_unique_value_counts_for_each_task(shop, unique_per, jobs):
     other = shop.app.task(name="other", queue="mail")(shop.send.func)
     for task in shop.send, other:
         task.using(unique="product-42", unique_per=unique_per).enqueue("ann", 17)

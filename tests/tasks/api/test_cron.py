@@ -117,7 +117,35 @@ def test_true_is_a_value_for_each_task():
         app.cron(YEARLY, name=name, key=False, unique=True)(nothing)
 
     found = [(cron.key, cron.unique) for cron in app.queue("default").crons]
-    assert found == [("", "a"), ("", "b")]
+    assert found == [("", "@task:1:a:a"), ("", "@task:1:b:b")]
+
+
+@pytest.mark.parametrize(("per", "values"), [(None, 2), ("task", 2), ("queue", 1)])
+def test_schedules_share_a_unique_value_only_on_request(per, values):
+    app = App()
+    for name in "ab":
+        app.cron(YEARLY, name=name, unique="u", unique_per=per)(nothing)
+
+    assert len({cron.unique for cron in app.queue("default").crons}) == values
+
+
+@pytest.mark.parametrize(
+    ("per", "label", "id_prefix"),
+    [
+        (None, "a", "ee6187e4accc-"),
+        ("queue", "a", "ee6187e4accc-"),
+        ("task", "@task:1:t:a", "de7595be14c0-"),
+    ],
+)
+def test_siblings_keep_the_names_that_0_10_has_stored(per, label, id_prefix):
+    app = App()
+    task = app.task(name="t")(nothing)
+    for unique in "ab":
+        app.cron(YEARLY, unique=unique, unique_per=per)(task)
+
+    first, _ = app.queue("default").crons
+    assert first.name == f"task:t {YEARLY} UTC '' '{label}'"
+    assert first.id_prefix == id_prefix
 
 
 @pytest.mark.parametrize("options", [{}, {"key": "a", "unique": "b"}])

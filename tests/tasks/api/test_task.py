@@ -32,7 +32,7 @@ def test_a_task_looks_like_its_function(function):
         assert inspect.signature(one) == inspect.signature(function)
 
 
-@pytest.mark.parametrize(("per", "jobs"), [(None, 1), ("queue", 1), ("task", 2)])
+@pytest.mark.parametrize(("per", "jobs"), [(None, 2), ("queue", 1), ("task", 2)])
 def test_a_unique_value_counts_for_the_queue_or_for_one_task(app, client, per, jobs):
     tasks = [app.task(name=name)(send).using(unique_per=per) for name in "abab"]
 
@@ -42,26 +42,14 @@ def test_a_unique_value_counts_for_the_queue_or_for_one_task(app, client, per, j
     assert len(set(ids)) == client.xlen("default") == jobs
 
 
-def test_a_job_that_another_task_absorbs_is_logged(app, caplog):
-    first, second = (app.task(name=f"absorb.{n}")(send).using(unique="u") for n in "ab")
-    original = first.enqueue("ann")
-    first.enqueue("ann")
-    assert caplog.messages == []
+def test_another_language_can_write_the_same_unique_value(app, client):
+    app.set_up("default")
+    fields = {"task": "s\U0001f4e8", "id": "own", "unique": "@task:2:s\U0001f4e8:17"}
+    client.xadd("default", fields)
 
-    second.enqueue("ann")
-    second.enqueue("ann")
+    job = app.task(name=fields["task"])(send).using(unique="17").enqueue("ann")
 
-    (line,) = caplog.messages
-    assert all(w in line for w in (first.name, second.name, original.id, "unique_per"))
-
-
-@pytest.mark.parametrize(("per", "lines"), [("queue", 1), ("task", 0)])
-def test_schedules_that_absorb_each_other_are_logged(caplog, per, lines):
-    app = App()
-    for name in "ab":
-        app.cron("0 3 * * *", name=name, unique="u", unique_per=per)(lambda: None)
-
-    assert caplog.text.count("unique_per") == lines
+    assert (job.id, client.xlen("default")) == ("own", 1)
 
 
 def test_unique_values_of_different_tasks_differ():
