@@ -92,7 +92,7 @@ def _enqueue(shop: dict[str, Any], directory: Path) -> dict[str, Any]:
     jobs["hook"] = shop["send_hook"]("ann", 2)
     shop["send_hook"]("bob", 1)
     at = datetime(2027, 7, 1, 9, tzinfo=ZoneInfo("Europe/Berlin"))
-    report = shop["report"].using(key=True, unique="product-42")
+    report = shop["report"].using(key="True", unique="product-42")
     jobs["report"] = report.enqueue(SecretStr("s3"), at)
     return jobs
 

@@ -11,7 +11,6 @@ import pytest
 from redis import ResponseError
 
 from felixresp.tasks import App
-from felixresp.tasks.job import option_text
 from tests.support.replies import as_dict
 
 
@@ -20,11 +19,6 @@ class Order:
 
 
 def nothing() -> None: ...
-
-
-@pytest.fixture(autouse=True)
-def _forget_warnings():
-    option_text._warn_once.cache_clear()
 
 
 @pytest.mark.parametrize("option", ["key", "unique"])
@@ -50,27 +44,25 @@ def test_false_means_none(app, client, caplog, option):
     ],
     ids=["True", "bytes", "object", "method", "tuple"],
 )
-def test_an_odd_value_keeps_its_text_with_one_warning(caplog, option, value, problem):
-    task = App().task(nothing)
-
-    copies = [task.using(**{option: value}) for _ in range(3)]
-
-    assert [getattr(copy, option) for copy in copies] == [str(value)] * 3
-    (message,) = caplog.messages
-    assert message.startswith(f"{option} is {problem}")
+def test_an_odd_value_is_refused(option, value, problem):
+    with pytest.raises(ValueError, match=f"{option} is {problem}"):
+        App().task(nothing).using(**{option: value})
 
 
 @pytest.mark.parametrize("value", [0, 17, "False", "<a at 0x1>", UUID(int=1), (1, "a")])
-def test_an_ordinary_value_gets_no_warning(caplog, value):
+def test_an_ordinary_value_counts_as_its_text(value):
     assert App().task(nothing).using(key=value).key == str(value)
-    assert caplog.messages == []
 
 
-def test_the_handle_of_an_odd_key_warns_too(app, caplog):
-    app.task(nothing)
+@pytest.mark.parametrize("value", [True, b"17"])
+def test_a_stored_odd_key_is_reached_by_its_text(app, client, value):
+    app.task(name="t")(nothing)
+    app.set_up("default")
+    client.xadd("default", {"task": "t", "key": str(value)})
 
-    assert app.key("default", b"17").name == "b'17'"
-    assert len(caplog.messages) == 1
+    with pytest.raises(ValueError, match="pass a string"):
+        app.key("default", value)
+    assert app.key("default", str(value)).status().waiting == 1
 
 
 @pytest.mark.parametrize(
