@@ -314,5 +314,5 @@ def pooled() -> None:
 
 @app.task(queue="parts")
 def report(token: SecretStr, at: datetime) -> None:
-    """Waits with the key "True", a value of `unique`, a secret and a time with a zone."""
+    """Waits with the key "True", a `unique` value, a secret and a time with a zone."""
     note(f"report {token.get_secret_value()} {at.isoformat()}")

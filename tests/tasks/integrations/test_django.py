@@ -463,6 +463,18 @@ def test_false_means_no_key_and_no_unique_value():
     assert (task.key, task.unique) == ("", "")
 
 
+def test_true_is_refused_as_a_key_but_a_stored_record_may_have_it(client, worker):
+    with pytest.raises(ValueError, match="key is of type bool"):
+        add.using(key=True)
+
+    result = add.enqueue(1)
+    (key,) = client.keys("*:django")
+    client.set(key, json.dumps(json.loads(client.get(key)) | {"key": True}))
+    worker.run_until_empty()
+
+    assert add.get_result(result.id).return_value == [1]
+
+
 @pytest.mark.parametrize("run_after", [None, datetime.now(UTC) + timedelta(days=1)])
 def test_an_absorbed_job_returns_its_twins_result(worker, client, sent, run_after):
     once = add.using(unique="a", queue_name="mail", run_after=run_after)
