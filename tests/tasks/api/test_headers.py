@@ -1,4 +1,4 @@
-"""A header that does not reach the worker is logged, once and without its value."""
+"""A header that is no string is refused, or logged if another program has sent it."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ def assert_names_the_tenant(caplog):
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("count", [1, 3])
 @pytest.mark.parametrize("way", ["now", "later", "outbox"])
-def test_the_producer_logs_it_once(  # noqa: PLR0913, PLR0917
-    app, worker, mail, received, database, caplog, way, count, is_async
+def test_the_enqueue_refuses_it(  # noqa: PLR0913, PLR0917
+    app, worker, mail, received, database, way, count, is_async
 ):
     task = mail.using(
         run_after=timedelta(hours=1) if way == "later" else None,
@@ -67,56 +67,60 @@ def test_the_producer_logs_it_once(  # noqa: PLR0913, PLR0917
     for call in calls:
         call.message.headers.update(SENT)
 
-    if is_async:
-        asyncio.run(app.aenqueue_many(calls))
-    else:
-        app.enqueue_many(calls)
+    def enqueue():
+        if is_async:
+            asyncio.run(app.aenqueue_many(calls))
+        else:
+            app.enqueue_many(calls)
 
-    assert_names_the_tenant(caplog)
+    with pytest.raises(TypeError, match="the header 'tenant' is of type list") as error:
+        enqueue()
+
+    assert "secret" not in str(error.value)
     worker.run_until_empty()
-    assert received == [{"region": "eu"}] * count
-    assert_names_the_tenant(caplog)
+    assert received == []
 
 
-def test_a_parent_logs_it_for_its_children(app, worker, mail, caplog):
-    @app.task
+def test_a_parent_cannot_give_it_to_its_children(app, client, worker, mail):
+    @app.task(max_attempts=1)
     def parent():
         current_job().gather("mails", [mail.prepare(), mail.prepare()])
 
     parent.enqueue()
     send_headers(app, SENT)
 
-    with pytest.raises(RuntimeError, match="jobs are left"):
-        worker.run_until_empty(limit=1)
+    (attempt,) = worker.run_until_empty()
 
-    assert_names_the_tenant(caplog)
+    assert isinstance(attempt.error, TypeError)
+    assert "the header 'tenant'" in str(attempt.error)
+    assert [fields["task"] for _, fields in client.xrange("default")] == [parent.name]
 
 
-@pytest.mark.parametrize(
-    ("sent", "lines"),
-    [({"a": 7, "b": None, 3: True}, 3), (["a"], 1), ({"a": HTTPMethod.GET}, 0)],
-)
-def test_what_a_hook_sets_is_stored_as_it_is(app, client, mail, caplog, sent, lines):
+@pytest.mark.parametrize("sent", [{"a": 7}, {"a": False}, {"a": uuid4()}, ["a"]])
+def test_what_a_hook_sets_is_checked(app, mail, sent):
     send_headers(app, sent)
 
-    mail.enqueue()
-
-    ((_, fields),) = client.xrange("default")
-    assert fields["headers"] == json.dumps(sent)
-    assert len(caplog.messages) == lines
-
-
-def test_a_value_that_is_no_json_fails_the_enqueue(app, mail, caplog):
-    send_headers(app, {"tenant": uuid4()})
-
-    with pytest.raises(TypeError):
+    with pytest.raises(TypeError, match="header"):
         mail.enqueue()
 
-    assert not caplog.messages
+
+@pytest.mark.parametrize("in_outbox", [False, True])
+@pytest.mark.parametrize("others", [{}, {"method": HTTPMethod.GET, "empty": ""}])
+def test_none_is_left_out(  # noqa: PLR0913, PLR0917
+    app, client, worker, mail, received, database, caplog, in_outbox, others
+):
+    send_headers(app, {"tenant": None} | others)
+
+    mail.using(connection=database if in_outbox else None).enqueue()
+
+    rows = database.execute("SELECT headers FROM felixresp_outbox").fetchall()
+    assert "tenant" not in f"{rows}{client.xrange('default')}"
+    worker.run_until_empty()
+    assert (received, caplog.messages) == ([others], [])
 
 
 @pytest.mark.usefixtures("mail")
-@pytest.mark.parametrize("way", ["stream", "cron", "outbox"])
+@pytest.mark.parametrize("way", ["stream", "early", "cron", "outbox"])
 def test_the_worker_logs_it_for_other_producers(  # noqa: PLR0913, PLR0917
     app, client, worker, received, database, caplog, way
 ):
@@ -124,6 +128,9 @@ def test_the_worker_logs_it_for_other_producers(  # noqa: PLR0913, PLR0917
     fields = "task", "mail", "headers", json.dumps(SENT)
     if way == "stream":
         client.execute_command("XADD default *", *fields)
+    elif way == "early":  # The worker adds the job again, to be held until its time.
+        client.execute_command("XCFGSET default DUE-FIELD other")
+        client.execute_command("XADD default *", *fields, "run_after", 10**13 - 1)
     elif way == "cron":
         client.execute_command("XCRON SET default own @yearly FIELDS", *fields)
         client.execute_command("XCRON RUN default own")
@@ -139,7 +146,14 @@ def test_the_worker_logs_it_for_other_producers(  # noqa: PLR0913, PLR0917
 
 @pytest.mark.parametrize(
     ("text", "lines"),
-    [("{secret", 1), ('["secret"]', 1), ("", 0), ("null", 0), ("[]", 0)],
+    [
+        ("{secret", 1),
+        ('["secret"]', 1),
+        ("", 0),
+        ("null", 0),
+        ("[]", 0),
+        ('{"a": null}', 0),
+    ],
 )
 def test_malformed_headers_are_logged_unless_they_are_empty(caplog, text, lines):
     for job_id in "ab":
@@ -149,11 +163,11 @@ def test_malformed_headers_are_logged_unless_they_are_empty(caplog, text, lines)
     assert "secret" not in caplog.text
 
 
-def test_many_long_names_do_not_fill_the_log(app, mail, caplog):
-    send_headers(app, {f"{n:<1000}": n for n in range(300)})
-
-    mail.enqueue()
-    mail.enqueue()
+def test_many_long_names_do_not_fill_the_log(caplog):
+    for job_id in "ab":
+        headers.decode_headers(
+            job_id, json.dumps({f"{n:<1000}": n for n in range(300)})
+        )
 
     assert len(caplog.messages) == 100
     assert max(map(len, caplog.messages)) < 400
