@@ -114,7 +114,7 @@ def _poll(
         ends_claims=expired is None,
     )
 
-    # An entry may also be too old if the time that it waited in an outbox is added.
+    # An entry may also be too old by the time that it was in an outbox or overdue.
     if expired is not None and group.limits is not None:
         expire_relayed(group.limits, polled.ids, polled.entries, ctx.wall_ms)
     return _reply_for(ctx, request, group, polled)

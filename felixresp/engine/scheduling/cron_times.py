@@ -46,6 +46,20 @@ def next_time(line: bytes, zone: tzinfo, after_ms: int) -> int:
     return found_s * 1000
 
 
+def last_time(line: bytes, zone: tzinfo, first_ms: int, until_ms: int) -> int:
+    """Return the line's last time up to ``until_ms``, given that ``first_ms`` is one of
+    its times. Raises BadCronLine."""
+    # Bisect, because a line with seconds has 86,400 times a day.
+    last_ms = first_ms
+    while until_ms - last_ms >= 1000:
+        middle_ms = (last_ms + until_ms) // 2
+        if (found_ms := next_time(line, zone, middle_ms)) <= until_ms:
+            last_ms = found_ms
+        else:
+            until_ms = middle_ms
+    return last_ms
+
+
 def _next_time_s(words: list[str], zone: tzinfo, after_s: int) -> int | None:
     line, now = " ".join(words), datetime.fromtimestamp(after_s, zone)
     if zone is UTC or not any(word.startswith("*") for word in words[:2]):

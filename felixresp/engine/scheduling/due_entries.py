@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Final
 
@@ -18,11 +19,13 @@ from felixresp.engine.scheduling.cron import (
     run_fields,
 )
 from felixresp.engine.scheduling.cron_lines import BadCronLine
-from felixresp.engine.scheduling.cron_times import next_time
+from felixresp.engine.scheduling.cron_times import last_time, next_time
 from felixresp.engine.scheduling.schedule import Schedule
 from felixresp.engine.streams import unique
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import outbox_ms
+from felixresp.job_format import OUTBOX_MS
 
 if TYPE_CHECKING:
     from felixresp.engine.keys.keyspace import Keyspace
@@ -37,6 +40,7 @@ _CACHED_LINES_MAX: Final = 2000  # Cron lines whose next time is cached.
 # A node is not compacted if its next entry is due within this time.
 _SOON_MS: Final = 10_000
 _RETRY_MS: Final = 60_000  # The delay before retrying a stream that has no IDs left.
+_OVERDUE_MS: Final = 1000  # An entry that is less late than this counts as on time.
 
 
 def append_due(
@@ -76,6 +80,18 @@ def _set_back_threshold(wall_ms: int) -> int:
     return -(wall_ms + SET_BACK_MS + 1)
 
 
+def _counts_as_age(stream: Stream, late_ms: int) -> bool:
+    """Whether an entry that is appended so late must state that, for max-age-ms."""
+    return late_ms >= _OVERDUE_MS and stream.has_max_age()
+
+
+def _aged(fields: list[bytes], late_ms: int) -> list[bytes]:
+    """Add to the age that an entry has before its ID is made, as an outbox does."""
+    pairs = zip(fields[::2], fields[1::2], strict=True)
+    others = [word for pair in pairs if pair[0] != OUTBOX_MS for word in pair]
+    return [*others, OUTBOX_MS, b"%d" % (outbox_ms(fields) + late_ms)]
+
+
 class _Slice:
     def __init__(
         self,
@@ -90,6 +106,8 @@ class _Slice:
         self._load = load
         self._find_zone = find_zone
         self._cost = 0
+        # By line, zone and first missed time, which many schedules may share.
+        self._last_times: dict[tuple[bytes, bytes, int], int] = {}
 
     # --- scheduled entries
 
@@ -129,6 +147,8 @@ class _Slice:
                     return
                 page, position, ticket, entry = found
                 fields = decode_fields(entry)
+                if _counts_as_age(stream, late_ms := self._wall_ms - page.due_ms):
+                    fields = _aged(fields, late_ms)
                 stream.append_next(self._wall_ms, fields)
             except NotResident as missing:
                 self._load(missing)
@@ -169,6 +189,9 @@ class _Slice:
         """Append the entry of a run. Skip the run if a duplicate still waits, or if the
         stream has no IDs left."""
         fields = run_fields(job, job.next_ms)
+        if _counts_as_age(stream, self._wall_ms - job.next_ms):
+            # The entry stands for all missed runs, so it is as old as the last one.
+            fields = _aged(fields, self._wall_ms - self._last_missed_ms(job))
         digest = unique.digest_of(stream.settings, fields)
         self._cost += len(job.entry) // _COST_BYTES
 
@@ -185,6 +208,16 @@ class _Slice:
                 return
 
         cron_of(stream).skipped.add(job.name)
+
+    def _last_missed_ms(self, job: CronJob) -> int:
+        """Return the last time that is due, or the first if the line or the zone is
+        invalid here."""
+        key, wall_ms = (job.line, job.zone, job.next_ms), self._wall_ms
+        if key not in self._last_times and (zone := self._find_zone(job.zone)):
+            self._cost += _LINE_COST * ((wall_ms - job.next_ms) // 1000).bit_length()
+            with suppress(BadCronLine):
+                self._last_times[key] = last_time(job.line, zone, job.next_ms, wall_ms)
+        return self._last_times.get(key, job.next_ms)
 
     def _next_run_ms(self, stream: Stream, job: CronJob) -> int:
         """Return the time of the schedule's next run, or log why it has none and return

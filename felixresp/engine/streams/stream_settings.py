@@ -64,7 +64,7 @@ def server_defaults(settings: Settings) -> StreamSettings:
 
 
 def outbox_ms(fields: Sequence[bytes]) -> int:
-    """Return how long a job waited in an outbox before XADD; 0 if it states none."""
+    """Return how long a job was in an outbox or overdue; 0 if it states none."""
     text = field_value(fields, OUTBOX_MS)
     return int(text) if len(text) <= 13 and text.isdigit() else 0
 

@@ -139,11 +139,9 @@ def waiting_duplicate(
     if not (id_ and _is_waiting(stream, id_, wall_ms)):
         return 0
 
-    groups = stream.groups.values()
-    can_expire = any(group.settings.group_max_age_ms for group in groups)
-    if can_expire and (entry := stream.entry(id_)):
-        # Jobs from an outbox are added together, however far apart they were enqueued.
-        # So count the waiting entry's extra time in the outbox towards its age.
+    if stream.has_max_age() and (entry := stream.entry(id_)):
+        # An entry that was overdue or in an outbox is older than its ID. Count by how
+        # much that exceeds the new entry's own delay.
         older_ms = outbox_ms(decode_fields(entry)) - outbox_ms(fields)
         if not _is_waiting(stream, id_, wall_ms + older_ms):
             return 0
@@ -192,15 +190,18 @@ def _record(change: UniqueSet) -> None:
 
 
 def _is_waiting(stream: Stream, id_: EntryID, wall_ms: int) -> bool:
-    """Whether the entry is scheduled, or else new to every group and far from each
-    group's max-age-ms.
+    """Whether the entry is scheduled or new to every group, and far from each group's
+    max-age-ms.
 
     Raises NotResident.
     """
-    if stream.schedule is not None and stream.schedule.due_ms(id_) is not None:
-        return True
+    # After an outage a scheduled entry may be long overdue, and not appended yet.
+    due_ms = None if stream.schedule is None else stream.schedule.due_ms(id_)
+    is_scheduled = due_ms is not None
+    age_ms = wall_ms - (id_ >> 64 if due_ms is None else due_ms)
+
     for group in stream.groups.values():
-        limit_ms, age_ms = group.settings.group_max_age_ms, wall_ms - (id_ >> 64)
-        if 0 < limit_ms < _MAX_AGE_DIVISOR * age_ms or not group.is_new(id_):
+        is_old = 0 < group.settings.group_max_age_ms < _MAX_AGE_DIVISOR * age_ms
+        if is_old or not (is_scheduled or group.is_new(id_)):
             return False
-    return stream.contains(id_)
+    return is_scheduled or stream.contains(id_)

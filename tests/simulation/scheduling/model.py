@@ -327,20 +327,33 @@ class Stream:
         groups = self.groups.values()
         return not groups or any(group.needs(id_) for group in groups)
 
+    def is_young(self, age_ms: int) -> bool:
+        groups = self.groups.values()
+        return not any(0 < group.limits.max_age_ms / 4 < age_ms for group in groups)
+
     def waits(self, id_: int, wall_ms: int) -> bool:
-        return id_ in self.scheduled or (
+        if id_ in self.scheduled:
+            return self.is_young(wall_ms - self.scheduled[id_][0])
+        return (
             id_ in self.entries
-            and all(
-                id_ in group.new
-                and not 0 < group.limits.max_age_ms / 4 < wall_ms - (id_ >> 64)
-                for group in self.groups.values()
-            )
+            and all(id_ in group.new for group in self.groups.values())
+            and self.is_young(wall_ms - (id_ >> 64))
         )
+
+    def overdue(self, due_ms: int, last_due_ms: int, wall_ms: int) -> Fields:
+        """The field that an entry gains if it is appended late."""
+        has_max_age = any(group.limits.max_age_ms for group in self.groups.values())
+        is_late = has_max_age and wall_ms - due_ms >= 1000
+        return {"outbox_ms": str(wall_ms - last_due_ms)} if is_late else {}
 
     def absorber(self, fields: Fields, wall_ms: int) -> int | None:
         """The waiting entry that has the same unique value."""
         id_ = self.unique.get(fields.get(self.unique_field, ""))
-        return id_ if id_ is not None and self.waits(id_, wall_ms) else None
+        if id_ is None or not self.waits(id_, wall_ms):
+            return None
+        own_ms = int(self.entries.get(id_, {}).get("outbox_ms", 0))
+        older_ms = own_ms - int(fields.get("outbox_ms", 0))
+        return id_ if self.waits(id_, wall_ms + older_ms) else None
 
     def is_full(self, *, later: bool) -> bool:
         backlogs = [group.backlog for group in self.groups.values()]

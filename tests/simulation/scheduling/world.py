@@ -135,7 +135,9 @@ class World:
         model = self.model
         due = model.due(self.node.wall_ms)
         require(Promise.DUE_ONCE, bool(due), fields)
-        same(Promise.DUE_ONCE, fields, model.scheduled.pop(due[0])[1])
+        due_ms, scheduled = model.scheduled.pop(due[0])
+        overdue = model.overdue(due_ms, due_ms, self.node.wall_ms)
+        same(Promise.DUE_ONCE, fields, scheduled | overdue)
         model.append(id_, fields)
         model.unique = {v: id_ if i == due[0] else i for v, i in model.unique.items()}
         self.counts["came due"] += 1
@@ -144,13 +146,19 @@ class World:
         model, wall_ms = self.model, self.node.wall_ms
         cron = model.cron.get(fields["cron"])
         require(Promise.CRON_ONCE, cron is not None and cron.next_ms <= wall_ms, fields)
-        same(Promise.CRON_ONCE, fields, cron.fields | {"at": str(cron.next_ms)})
+        same(Promise.CRON_ONCE, fields, self._run_fields(cron))
         twin = model.absorber(fields, wall_ms)
         require(Promise.UNIQUE, twin is None or twin in model.forgettable, fields)
         model.append(id_, fields)
         model.remember(id_, fields)
         self._advance(cron)
         self.counts["cron runs"] += 1
+
+    def _run_fields(self, cron: Cron) -> Fields:
+        wall_ms = self.node.wall_ms
+        last_ms = wall_ms - wall_ms % (cron.period_s * 1000)
+        overdue = self.model.overdue(cron.next_ms, last_ms, wall_ms)
+        return cron.fields | {"at": str(cron.next_ms)} | overdue
 
     def _follow_cron(self) -> None:
         """A next time also moves without an entry: a waiting one absorbed the run, or
@@ -159,7 +167,7 @@ class World:
         rows = map(as_dict, self.node.call("XCRON", "LIST", KEY))
         times = {row["name"]: row["next"] for row in rows}
         for name, cron in self.model.cron.items():
-            twin = self.model.absorber(cron.fields, wall_ms)
+            twin = self.model.absorber(self._run_fields(cron), wall_ms)
             absorbed = cron.next_ms <= wall_ms and twin is not None
             set_back = cron.set_or_ran_ms - wall_ms > CLOCK_ERROR_MS
             if times.get(name) != cron.next_ms and (absorbed or set_back):

@@ -60,8 +60,8 @@ def expire_relayed(
     entries: Sequence[bytes],
     wall_ms: int,
 ) -> None:
-    """Mark the delivered entries that are too old once their time in an outbox is
-    added.
+    """Mark the delivered entries that are too old once the time that they were in an
+    outbox or overdue is added.
 
     Their IDs do not show that time, so the poll has charged them to the rates like any
     other entry. That charge is refunded.
