@@ -65,6 +65,23 @@ def plain_words(words: list[str]) -> list[str]:
     return plain
 
 
+def check_steps(line: bytes) -> None:
+    """Raise BadCronLine if a step of an otherwise valid line is beyond its field.
+
+    A step starts again in each round of its field, so ``*/90`` would mean each hour.
+    """
+    words = line.decode().split()
+    for word, (values, _) in zip(reversed(words), reversed(_FIELDS), strict=False):
+        for term in word.split(","):
+            step = term.partition("/")[2]
+            if step.isdecimal() and int(step) > len(values):
+                msg = (
+                    f"the step of {term} is beyond the {len(values)} values of its"
+                    " field: use a step in a larger field, or several schedules"
+                )
+                raise BadCronLine(msg)
+
+
 def _names_to_numbers(term: str, values: range, names: tuple[str, ...]) -> str:
     """Replace names of months or days by numbers. Three letters of a name suffice."""
 

@@ -8,6 +8,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from felixresp.engine.scheduling.cron import set_job
 from felixresp.engine.scheduling.cron_times import next_time
 from felixresp.engine.scheduling.due_entries import SLICE, append_due
 from felixresp.system.time_zones import find_zone
@@ -307,3 +308,55 @@ def test_a_slice_takes_as_many_cron_runs_as_scheduled_entries(driver: Driver) ->
     for number in range(3):
         times = {as_dict(job)["next"] for job in driver.show(f"XCRON LIST s{number}")}
         assert times == {driver.wall_ms + (number + 1) * HOUR_MS}
+
+
+@pytest.mark.parametrize(
+    ("line", "term", "count"),
+    [
+        ("*/61 * * * * *", "*/61", 60),
+        ("*/90 * * * *", "*/90", 60),
+        ("5,10-50/061 * * * *", "10-50/061", 60),
+        ("0 */36 * * *", "*/36", 24),
+        ("0 22-2/25 * * *", "22-2/25", 24),
+        ("0 0 1/32 * *", "1/32", 31),
+        ("0 0 1 jan/13 *", "jan/13", 12),
+        ("0 0 * * */14", "*/14", 7),
+    ],
+)
+def test_a_step_beyond_its_field_is_refused(
+    driver: Driver, line: str, term: str, count: int
+) -> None:
+    assert driver.error(f"XCRON SET new c '{line}' FIELDS f v") == (
+        f"ERR Invalid cron line: the step of {term} is beyond the {count} values of"
+        " its field: use a step in a larger field, or several schedules"
+    )
+    assert driver.changes == []
+
+
+def test_a_step_may_span_its_whole_field(driver: Driver) -> None:
+    driver.script("XCRON SET s c '*/60 */60 */24 */31 */12 */7' FIELDS f v")
+
+
+def test_two_schedules_run_every_90_minutes(driver: Driver) -> None:
+    driver.script("XCRON SET s a '0 */3 * * *' STAMP at FIELDS n 1")
+    driver.script("XCRON SET s b '30 1-23/3 * * *' STAMP at FIELDS n 1")
+    for _ in range(48):
+        driver.pass_time(30 * MINUTE_MS)
+
+    assert hours_run(driver) == [1.5 * run for run in range(1, 17)]
+
+
+def test_a_stored_step_beyond_its_field_stays(driver: Driver) -> None:
+    driver.script(HOURLY.replace(" s ", " old "))
+    stream = driver.keyspace.stream(0, b"old")
+    set_job(stream, stream.cron.jobs[b"c"]._replace(line=b"*/90 * * * *"))
+    driver.run([b"RESTORE", b"s", b"0", driver.run("DUMP old"), b"REPLACE"])
+
+    driver.pass_time(HOUR_MS)
+    again = HOURLY.replace("'0", "'*/90").replace("n 1", "n 2")
+    driver.script(again)
+    driver.pass_time(HOUR_MS)
+
+    assert (hours_run(driver), values(driver)) == ([1, 2], ["1", "2"])
+    for old, new in ("90", "91"), (" c ", " d "), (" s ", " t "):
+        assert "is beyond" in driver.error(again.replace(old, new))

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from threading import Event
 
 import pytest
+from redis import ResponseError
 
 from felixresp.tasks import App, TaskContext, current_job
 from felixresp.tasks.execution import Delivery, Run
@@ -214,3 +215,10 @@ def test_a_test_sets_the_due_time():
 
     before = datetime.now(UTC)
     assert before <= current_job().due_at <= datetime.now(UTC)
+
+
+def test_a_step_beyond_its_field_names_the_task(app):
+    app.cron("*/90 * * * *", name="sync")(nothing)
+
+    with pytest.raises(ResponseError, match=r"correct .* of sync .*step of \*/90 is"):
+        app.set_up("default")
