@@ -360,3 +360,22 @@ def test_a_stored_step_beyond_its_field_stays(driver: Driver) -> None:
     assert (hours_run(driver), values(driver)) == ([1, 2], ["1", "2"])
     for old, new in ("90", "91"), (" c ", " d "), (" s ", " t "):
         assert "is beyond" in driver.error(again.replace(old, new))
+
+
+@pytest.mark.parametrize(
+    ("line", "days"),
+    [
+        ("0 9 1-7 * MON", [2, 3, 4, 5, 6, 7, 14, 21, 28]),
+        ("0 9 * * MON#1", [7]),
+        ("0 9 */2 * MON", [7, 21]),
+        ("0 9 1-7 * */2", [3, 5, 6]),
+    ],
+)
+def test_either_kind_of_day_is_enough_unless_one_has_a_star(
+    driver: Driver, line: str, days: list[int]
+) -> None:
+    driver.script(f"XCRON SET s c '{line}' STAMP at FIELDS n 1")
+    for _ in range(30):
+        driver.pass_time(24 * HOUR_MS)
+
+    assert hours_run(driver) == [24 * (day - 1) - 3 for day in days]
