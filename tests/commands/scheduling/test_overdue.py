@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from itertools import pairwise
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -115,7 +116,7 @@ def test_the_last_time_is_right_when_the_clocks_change(line, day) -> None:
     for _ in range(12):
         times.append(next_time(line, zone, times[-1]))
 
-    for last_ms, next_ms in zip(times[1:], times[2:], strict=False):
+    for last_ms, next_ms in pairwise(times[1:]):
         assert last_time(line, zone, times[1], last_ms) == last_ms
         assert last_time(line, zone, times[1], next_ms - 1) == last_ms
 
