@@ -5,8 +5,10 @@ from __future__ import annotations
 import sqlite3
 import time
 from contextlib import closing
+from datetime import datetime
 from functools import partial
 from types import SimpleNamespace
+from zoneinfo import ZoneInfo
 
 import psycopg
 import pymysql
@@ -278,3 +280,15 @@ def test_all_relays_of_a_database_agree_on_its_identity(shop, reader, tmp_path):
 
     with closing(Database(shop.connect)) as same, closing(Database(other)) as another:
         assert same.identity() == reader.identity() != another.identity()
+
+
+@in_each_dialect
+def test_a_time_keeps_its_zone(app, shop, worker):
+    @app.task
+    def zone_of(at: datetime) -> str:
+        return str(at.tzinfo)
+
+    (job,) = add(shop, zone_of, [datetime(2027, 1, 2, tzinfo=ZoneInfo("Asia/Tokyo"))])
+    worker.run_until_empty()
+
+    assert job.result(timeout=0) == "Asia/Tokyo"
