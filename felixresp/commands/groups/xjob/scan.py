@@ -8,7 +8,7 @@ its state throughout is visited exactly once.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -31,6 +31,7 @@ from felixresp.engine.groups.intervention import (
 from felixresp.engine.groups.lanes.fields import lane_key, value_of
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.scheduling.schedule import Page
+from felixresp.engine.streams import job_ids
 from felixresp.engine.streams.nodes import Node, View, decode_fields
 from felixresp.engine.streams.stream import Stream
 from felixresp.text.spellings import has_text
@@ -41,6 +42,7 @@ _NODE_COST, _ENTRY_COST, _ID_COST = 4096, 256, 16
 PATTERN_COST = 8192
 _TASK_BYTES = 1000
 _PENDING_STEP = 1000
+_SKIP_NODES_MAX = 1000  # The nodes that one step skips by their hashes.
 # The work of one step of ScanByDue's pass. Most pages are ruled out by their earliest
 # due time, so a step covers many pages.
 _RANKING_STEP = 64 * 1024
@@ -105,6 +107,9 @@ class Scan:
         # What to search for in raw RESP. An ID is searched with its delimiters, because
         # a short one, such as an order's number, is part of some value in every node.
         self._raw_text = b"\n%b\r" % self._text if self._is_id else self._text
+        self._id_hash = (
+            job_ids.id_hash(self._text) if self._is_id and self._text else b""
+        )
         self._reads_reasons = reasons or state in (RETRYING, SUSPENDED, DEAD)
 
         # For each reason seen so far, whether it has the filter's pattern.
@@ -127,6 +132,11 @@ class Scan:
             self.position = None
             return ()
 
+        if self._id_hash and self._skips(
+            stream, lambda count: stream.nodes[at : at + count]
+        ):
+            return ()
+
         node, jobs = stream.nodes[at], []
         has_reasons = self._reads_reasons and self._may_have_reasons(group, node)
         may_match = self._may_have_text(stream, node) or has_reasons
@@ -139,6 +149,22 @@ class Scan:
                     if self._matches(entry := view.entry(position), reason):
                         jobs.append(Job(id_, entry))
         return self._move_past(node, jobs)
+
+    def _skips(self, stream: Stream, next_nodes: Callable[[int], list[Node]]) -> bool:
+        """Move the position past the leading nodes that lack the sought job ID, and
+        tell whether there were any. Raises NotResident."""
+        nodes = next_nodes(job_ids.READ_NODES)
+        if not job_ids.lacks_id(nodes[0], self._id_hash):
+            job_ids.require_first(stream, nodes)
+            job_ids.hash_ids(stream, nodes[0])
+            return False
+
+        for node in next_nodes(_SKIP_NODES_MAX):
+            if not job_ids.lacks_id(node, self._id_hash):
+                break
+            self.position = node.last + 1
+            self.work += _ID_COST * 2
+        return True
 
     def _next_candidate(self, group: Group | None, start: EntryID) -> EntryID:
         """Return a lower bound for the next ID in the scan's state, so that nodes
@@ -281,6 +307,11 @@ class ScanByTicket(Scan):
         at = bisect_left(pages, start, key=lambda page: page.node.last)
         if at == len(pages):
             self.position = None
+            return ()
+
+        if self._id_hash and self._skips(
+            stream, lambda count: [page.node for page in pages[at : at + count]]
+        ):
             return ()
 
         page, jobs = pages[at], []
