@@ -12,7 +12,9 @@ from typing import NamedTuple
 from felixresp.client.round_trips import Command
 from felixresp.job_format import result_key
 
-KEEP_MS = 30 * 86_400_000  # How long steps are kept after the job's last activity.
+# How long steps are kept after the job's last activity. The server also keeps them
+# while the job is unfinished or a dead letter.
+KEEP_MS = 30 * 86_400_000
 SENT_BATCH = 100  # The children in each field ``sent:NAME:AT``.
 SIGNALS_MAX = 100  # The different values of one signal that a job holds.
 

@@ -23,8 +23,8 @@ class Value:
     TYPE: ClassVar[bytes]  # Its name in TYPE and SCAN.
     EVENT_CLASS: ClassVar[str]  # Its letter in notify-keyspace-events.
     __slots__ = (
-        "blocks", "db", "epoch", "expires", "expires_at_ms", "is_result", "key",
-        "ledger", "number", "position", "used_ms",
+        "blocks", "db", "epoch", "expires", "expires_at_ms", "is_overdue", "is_result",
+        "key", "ledger", "number", "position", "used_ms",
     )  # fmt: skip
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
@@ -34,11 +34,12 @@ class Value:
         self.key = key
 
         # The expiry is two fields, because an ``int | None`` would cost an object in
-        # the compiled core. The two bools are adjacent, or alignment would make each
+        # the compiled core. The three bools are adjacent, or alignment would make each
         # key 16 bytes larger.
         self.expires_at_ms = 0
         self.expires = False
         self.is_result = False  # Whether its database's ResultIndex counts it.
+        self.is_overdue = False  # A name that is kept only while its job can run.
 
         self.used_ms = 0
         # Ledger.epoch at the last change. While they are equal, touch() has no work.

@@ -152,6 +152,7 @@ def _reply_for(
     limits = group.limits
     has_lanes = limits is not None and limits.has_lanes
     expired = limits.expired if limits is not None and request.expired else None
+    redriven = group.dead_letters.redriven
 
     reply: list[Reply] = []
     for id_, raw in zip(polled.ids, polled.entries, strict=True):
@@ -163,6 +164,8 @@ def _reply_for(
             (b"skipped-before", 0 if has_lanes else group.skipped_before.get(id_, 0)),
             (b"last-reason", group.reason(id_)),
         ]
+        if redriven and id_ in redriven:
+            meta.append((b"redriven-age-ms", max(ctx.wall_ms - (id_ >> 64), 0)))
         if expired and id_ in expired:
             meta.append((b"expired", 1))
         elif attempts > 1:

@@ -25,6 +25,8 @@ from felixresp.job_format import GROUP, job_id_of, result_key
 from felixresp.tools.queries.text_replies import as_text
 
 _BATCH = 50  # Jobs in one transaction.
+# A task without steps never deletes the token. The server keeps it while the job waits.
+_TOKEN_MS = 60_000
 
 
 class _DeadJob(NamedTuple):
@@ -62,11 +64,11 @@ class _DeadJob(NamedTuple):
         # back if REDRIVE finds the job no longer dead. Else its steps would be lost.
         yield from (("HGETALL", key) for key in hashes)
         yield "DEL", *hashes, result_key(self.stream, self.job_id)
-        # The token gives the new run's children new IDs. It is not set for a task
-        # without steps, which would never delete the hash.
-        if self.steps:
-            yield "HSETNX", self.steps_key, "restart", token_hex(8)
-            yield from keep(self.steps_key)
+        # The token gives the new run's children new IDs. It also tells the worker that
+        # an old job has not lost its steps by accident.
+        yield "HSETNX", self.steps_key, "restart", token_hex(8)
+        yield "HSETNX", self.steps_key, "entry", self.entry_id
+        yield from keep(self.steps_key, _TOKEN_MS)
 
 
 class Restart:
