@@ -48,6 +48,23 @@ def delete(stream: Stream, ids: Sequence[EntryID], policy: bytes) -> Sequence[in
     return _delete_entries(stream, ids, deletable, policy)
 
 
+def delete_undelivered(
+    group: Group, ids: Sequence[EntryID], policy: bytes
+) -> Sequence[int]:
+    """XDELEX UNDELIVERED: like delete(), but keep what the group has handed out."""
+    stream, letters = group.stream, group.dead_letters.listed
+    require_resident(stream, ids)
+    delivered = {
+        id_
+        for id_ in ids
+        if id_ in group.pending
+        or id_ in letters
+        or (stream.contains(id_) and not group.is_new(id_))
+    }
+    codes = iter(delete(stream, [id_ for id_ in ids if id_ not in delivered], policy))
+    return [KEPT if id_ in delivered else next(codes) for id_ in ids]
+
+
 def _delete_entries(
     stream: Stream, ids: Sequence[EntryID], deletable: set[EntryID], policy: bytes
 ) -> Sequence[int]:

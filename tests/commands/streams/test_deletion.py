@@ -174,3 +174,25 @@ def test_a_trim_that_has_nothing_to_do_looks_at_no_group(
     assert driver.run(f"XTRIM s MAXLEN 2 {policy}") == 0
 
     assert driver.server.loaded == []
+
+
+def test_undelivered_deletes_only_what_the_group_has_never_had(driver: Driver) -> None:
+    driver.script("XGROUP CREATE q g 0 MKSTREAM\nXGROUP CREATE q audit 0")
+    driver.script("XCFGSET q DUE-FIELD due")
+    ticket = driver.show("XADD q * due +1000")
+    ids = [driver.show("XADD q * f v") for _ in range(6)]
+    _running, acked, dead, redriven, given_back, _new = ids
+    driver.script(f"""
+        XPOLL q audit w COUNT 6
+        XPOLL q g w COUNT 5
+        XACK q g {acked}
+        XNACK q g FATAL IDS 2 {dead} {redriven}
+        XDLQ REDRIVE q g {redriven}
+        XNACK q g SILENT IDS 1 {given_back}
+    """)
+
+    delete = f"XDELEX q UNDELIVERED g DELREF IDS 8 {ticket} {' '.join(ids)} 1-1"
+    assert driver.show(delete) == [1, 2, 2, 2, 2, 2, 1, -1]
+    assert [id_ for id_, _ in driver.show("XRANGE q - +")] == ids[:5]
+    assert (driver.show("XDLQ LEN q g"), driver.show("XPENDING q g")[0]) == (1, 3)
+    assert driver.error(f"XDELEX q UNDELIVERED h IDS 1 {dead}").startswith("NOGROUP")
