@@ -60,8 +60,18 @@ def with_jobs(streams: list[str]) -> RoundTrips[list[str]]:
 
 def all_streams(pool: ConnectionPool, queue: Queue) -> list[str]:
     """Return the streams where a job may be: the queue's, and all that workers saw."""
-    (seen,) = pool.send([("SMEMBERS", side_key(queue.name, "streams"))])
-    return list(dict.fromkeys(queue.streams + (seen if isinstance(seen, list) else [])))
+    (seen,) = pool.send([seen_streams_command(queue)])
+    return note_streams(queue, seen)
+
+
+def seen_streams_command(queue: Queue) -> Command:
+    return "SMEMBERS", side_key(queue.name, "streams")
+
+
+def note_streams(queue: Queue, seen: object) -> list[str]:
+    """Take the reply to seen_streams_command(), and return all known streams."""
+    queue.seen_streams = sorted(seen) if isinstance(seen, list) else []
+    return queue.known_streams
 
 
 def _has_job(entries: object) -> bool:

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import math
 import time
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import timedelta
-from enum import StrEnum
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
@@ -17,15 +15,15 @@ from redis.exceptions import NoPermissionError
 
 from felixresp.client import cancelling
 from felixresp.client.job_state import Located, by_result
-from felixresp.client.round_trips import raise_first_error, run_trips
-from felixresp.client.step_format import KEEP_MS, SIGNALS_MAX, steps_key
+from felixresp.client.round_trips import run_trips
+from felixresp.client.step_format import KEEP_MS, SIGNALS_MAX
 from felixresp.client.waking import send_signal
-from felixresp.job_format import GROUP, result_key, time_of
+from felixresp.job_format import GROUP, time_of
 from felixresp.tasks.connection import in_thread
-from felixresp.tasks.deploy.search import Found, Search
-from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed, ResultExpired, total_seconds
 from felixresp.tasks.job.locator import Locator
+from felixresp.tasks.job.search import Found, Search
+from felixresp.tasks.job.status import FINAL, JobStatus, Record, StatusReader
 from felixresp.tasks.message import current_job
 from felixresp.tasks.queues import side_key_rule
 from felixresp.tasks.steps.checks import NAME_MAX, is_name
@@ -37,32 +35,11 @@ if TYPE_CHECKING:
 
 R_co = TypeVar("R_co", covariant=True)
 
-_SEARCH_AFTER_S = 1.0
 # How long a result may come after its job's end: a cancel or a tool ends the job first.
 _LATE_RESULT_S = 0.2
-_NO_MORE_RUNS = "dead", "unknown"
-# How long a signal is kept in another queue, which may or may not have its job.
+# How long a signal waits in another queue for a job that may still be in the outbox.
 _COPY_MS = 86_400_000
 _warned: set[str] = set()  # The tasks that have waited for a result.
-
-
-class JobStatus(StrEnum):
-    """Says whether and how a job has ended. Each member equals its name as a string.
-
-    Attributes:
-        PENDING: The server has no result. The job is unfinished, its result has
-            expired, its task stores no results, or the ID is unknown.
-        SUCCESSFUL: The task has returned.
-        FAILED: The job is a dead letter, or the queue's ``max_age_ms`` has dropped it.
-            A redriven job stays ``FAILED`` until it succeeds. If it becomes a dead
-            letter again, it has the new error.
-        CANCELLED: The job was cancelled.
-    """
-
-    PENDING = "PENDING"
-    SUCCESSFUL = "SUCCESSFUL"
-    FAILED = "FAILED"
-    CANCELLED = "CANCELLED"
 
 
 class StoredName(NamedTuple):
@@ -106,7 +83,6 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         self.is_repeat = False
 
         self._place = place  # The stream and XADD's reply, where they are known.
-        self._stream, _ = place or ("", "")
         # Whether the job may get a new entry ID, as a scheduled job does when it comes
         # due.
         self._may_move = may_move
@@ -114,16 +90,17 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         # Only an ID with a time in it is looked for in other queues. Any other, such as
         # a cron job's, is unique only in its own queue.
         self._in_any_queue = in_any_queue and bool(time_of(id_))
-        # When a wait for the result makes its one search of all queues.
-        self._search_at = math.inf
-        self._record: dict[str, Any] = {}
+        self._record: Record = {}
 
     def __repr__(self) -> str:
         return f"<Job {self.id} of {self.task.name}: {self.status}>"
 
     @property
     def is_finished(self) -> bool:
-        """Whether the job had succeeded, failed or been cancelled when last read."""
+        """Whether the status was other than ``PENDING`` when last read.
+
+        A later ``refresh()`` may still change ``FAILED`` and ``UNKNOWN``.
+        """
         return self.status is not JobStatus.PENDING
 
     @property
@@ -133,6 +110,7 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         Raises:
             JobFailed: The job is a dead letter, or has expired.
             JobCancelled: The job was cancelled.
+            ResultExpired: The status is ``UNKNOWN``.
             ValueError: The status is still ``PENDING``.
             SerializationError: The result does not fit the return annotation.
         """
@@ -141,6 +119,13 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         if self.status is JobStatus.CANCELLED:
             msg = f"job {self.id} was cancelled"
             raise JobCancelled(msg)
+        if self.status is JobStatus.UNKNOWN:
+            msg = (
+                f"job {self.id} is gone, and so is any result: {self.task.name} keeps"
+                f" results for {self.task.result_ttl:g} s, so raise its result_ttl if"
+                " the job has ended longer ago"
+            )
+            raise ResultExpired(msg)
         if self.status is JobStatus.PENDING:
             msg = f"job {self.id} is not finished: result() waits for it"
             raise ValueError(msg)
@@ -157,11 +142,7 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
             print(job.return_value if job.is_finished else "not yet")
             ```
         """
-        streams = self._streams()
-        self._read(streams)
-        if self._may_be_elsewhere and (stream := self._look_elsewhere(streams)):
-            self._stream = stream
-            self._read([stream])
+        self._update(self._status_reader.read())
 
     async def arefresh(self) -> None:
         """Update the job from ``async`` code, as ``refresh`` does."""
@@ -171,11 +152,10 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         """Ask the server where the job is now, as ``felixresp jobs show`` does.
 
         For a handle from ``enqueue`` or ``find`` this takes one or two round trips.
-        The queue is searched for a handle from ``get_result``, and for a scheduled job
-        that has come due, unless it has a stored success. The search begins
-        at the time of the enqueue, but for an unknown job it reads the whole backlog.
-        The server does that if the user may run ``XJOB SCAN``. Otherwise the entries
-        are fetched, which is much slower. The handle remembers where it found the job.
+        The server searches for a handle from ``get_result``, and for a scheduled job
+        that has come due, unless it has a stored success. If the user may not run
+        ``XJOB SCAN``, the entries are fetched instead, which is much slower. The handle
+        remembers where it found the job.
 
         Returns:
             ``"scheduled"``, ``"waiting"``, ``"running"``, ``"retrying"``,
@@ -191,14 +171,7 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
             'scheduled'
             ```
         """
-        streams, others = self._search()
-        state = self._locator.locate(streams).state
-        for stream in (*others.likely, *others.unavailable):
-            if state != "unknown":
-                break
-            with suppress(NoPermissionError):
-                state = self._locator.locate([stream]).state
-        return state
+        return self._locator.state_anywhere().state
 
     async def astate(self) -> str:
         """Ask where the job is from ``async`` code, as ``state`` does."""
@@ -213,8 +186,7 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
 
         Args:
             timeout: The longest wait, in seconds or as a timedelta. 0 checks once.
-                ``None`` waits without limit, and so forever if the result has expired,
-                unless the handle is from an enqueue with ``once`` or from ``find``.
+                ``None`` waits without limit.
 
         Returns:
             What the task returned, converted as its return annotation says.
@@ -223,7 +195,8 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
             JobFailed: The job is a dead letter, or has expired. The message includes
                 the task's traceback.
             JobCancelled: The job was cancelled.
-            ResultExpired: The job's ``once`` name has outlived its result.
+            ResultExpired: The job is gone, and so is its result: see ``UNKNOWN`` in
+                ``JobStatus``.
             TimeoutError: There was no result in time. The job is not cancelled.
             ValueError: The task stores no results, since its ``result_ttl`` is 0.
             SerializationError: The result does not fit the return annotation.
@@ -283,14 +256,17 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
                 message = "job %s holds %d values of the signal %r: dropping another"
                 warn(message, self.id, SIGNALS_MAX, name)
 
-        streams, others = self._search()
-        send(streams, KEEP_MS)
+        locator, app = self._locator, self.task.app
+        own = locator.streams()
+        others = Found() if locator.is_in(own) else locator.search_others(own)
+        send([locator.stream] if locator.stream else own, KEEP_MS)
 
-        if self._can_skip_others(others, streams):
-            return
-        for stream in (*others.possible, *others.unavailable):
+        # No queue that has answered has the job. It may still be in the outbox.
+        may_be_a_row = app.outbox and locator.may_be_elsewhere
+        possible = Search(app, self.id, own).app_streams() if may_be_a_row else []
+        for stream in dict.fromkeys([*possible, *others.unavailable]):
             with suppress(NoPermissionError):
-                send([stream], _COPY_MS if stream in others.possible else KEEP_MS)
+                send([stream], KEEP_MS if stream in others.unavailable else _COPY_MS)
 
     async def asignal(self, name: str, value: object = None) -> None:
         """Send a signal to the job from ``async`` code.
@@ -300,16 +276,18 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         await in_thread(self.signal, name, value)
 
     def cancel(self, *, any_state: bool = False) -> bool:
-        """Cancel the job if it is scheduled, or with ``any_state`` if it is unfinished.
+        """Cancel the job if it has not begun, or with ``any_state`` if unfinished.
 
-        A running job is ``CANCELLED`` at once and begins no further step. Its code is
-        not interrupted, and it keeps its key until that code has ended. Cancelling a
-        workflow runs no undo.
+        Without ``any_state``, this cancels a job that is scheduled or was never
+        delivered to a worker. ``True`` then means that none of its code ever runs.
 
         Args:
-            any_state: Also cancel a job that is waiting, running, retrying or
-                suspended. Its children are cancelled too, and those that are dead
-                letters are discarded.
+            any_state: Also cancel a job that is running, retrying, suspended, woken or
+                redriven, and so may have had effects. Its children are cancelled too,
+                and those that are dead letters are discarded. A running job is
+                ``CANCELLED`` at once and begins no further step. Its code is not
+                interrupted, and it keeps its key until that code has ended. Cancelling
+                a workflow runs no undo.
 
         Returns:
             Whether this call cancelled the job. It is always ``False`` for a finished
@@ -317,22 +295,22 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
 
         Examples:
             ```pycon
-            >>> add.using(run_after=timedelta(hours=1)).enqueue(2, 3).cancel()
+            >>> job = add.using(run_after=timedelta(hours=1)).enqueue(2, 3)
+            >>> job.cancel()
             True
-            >>> add.enqueue(2, 3).cancel()  # This job is not scheduled.
+            >>> job.cancel()  # The job is cancelled already.
             False
             ```
         """
-        cancel = self._cancel_unfinished if any_state else self._cancel_scheduled
-        streams, others = self._search()
-        if cancel(streams):
-            return True
-        if self._can_skip_others(others, streams):
-            return False
-        for stream in (*others.likely, *others.unavailable):
-            with suppress(NoPermissionError):
-                if cancel([stream]):
-                    return True
+        cancel = cancelling.cancel if any_state else cancelling.cancel_undelivered
+        job: Located | None = self._locator.state_anywhere()
+        while job and job.state in cancelling.UNFINISHED:
+            trips = cancel((job.stream, job.entry_id), self.task.result_ttl)
+            if run_trips(trips, self.task.app.server.send):
+                self.status = JobStatus.CANCELLED
+                return True
+            # A scheduled job may just have come due, and so have got another entry ID.
+            job = self._locator.find([job.stream]) if job.state == "scheduled" else None
         return False
 
     async def acancel(self, *, any_state: bool = False) -> bool:
@@ -342,7 +320,7 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         """
         return await in_thread(self.cancel, any_state=any_state)
 
-    def free_name(self, *, discard: bool = False) -> bool:
+    def free_name(self, *, discard: bool = True) -> bool:
         """Free the name of a job that has ended, so that ``once`` adds a new job.
 
         The name is freed only while it is this job's, so callers that race with the
@@ -350,9 +328,9 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
 
         Args:
             discard: If the job is a dead letter, discard that first, even if the name
-                is no longer this job's. Otherwise a redrive would run it beside the
-                new job. If a redrive has made a job succeed that was ``FAILED`` when
-                last read, it keeps its name.
+                is no longer this job's. If a redrive has made a job succeed that was
+                ``FAILED`` when last read, it keeps its name. With ``False`` the dead
+                letter stays, and a redrive would run it beside the new job.
 
         Returns:
             Whether this call freed the name. It is ``False`` if the name is free, has a
@@ -392,11 +370,11 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         try:
             return bool(self.task.app.server.call("DELEX", key, "IFEQ", value))
         except NoPermissionError as error:
-            rule = side_key_rule(self._stream, "delex")
+            rule = side_key_rule(self._locator.stream, "delex")
             msg = f"{error}; free_name needs the ACL rule {rule}"
             raise NoPermissionError(msg) from None
 
-    async def afree_name(self, *, discard: bool = False) -> bool:
+    async def afree_name(self, *, discard: bool = True) -> bool:
         """Free the job's name from ``async`` code.
 
         It has the parameters, result and errors of ``free_name``.
@@ -417,25 +395,29 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
 
         if not has_failed:
             return True
-        ended = run_trips(by_result([self._stream], self.id), self.task.app.server.send)
-        return ended.state != "succeeded"
+        trips = by_result([self._locator.stream], self.id)
+        return run_trips(trips, self.task.app.server.send).state != "succeeded"
 
     def _discard(self, dead: Located) -> bool:
         command = "XDLQ", "DISCARD", dead.stream, GROUP, dead.entry_id
         try:
             return bool(self.task.app.server.call(*command))
         except NoPermissionError as error:
-            msg = f"{error}; free_name(discard=True) needs the ACL rule +xdlq|discard"
+            msg = f"{error}; free_name needs the ACL rule +xdlq|discard"
             raise NoPermissionError(msg) from None
 
     def _check_ended(self) -> Located:
         """Find the job in its queue, and raise ValueError if it can still run."""
+        locator = self._locator
         try:
-            found = self._locator.in_queue()
+            # Fetching the entries would miss a cancelling job.
+            found = locator.find([locator.stream], may_fetch=False) or Located(
+                "unknown"
+            )
         except NoPermissionError as error:
             msg = f"{error}; free_name needs the ACL rules +xjob|get +xjob|scan"
             raise NoPermissionError(msg) from None
-        if found.state in _NO_MORE_RUNS:
+        if found.state in ("dead", "unknown"):
             return found
         if found.state == "cancelling":
             advice = 'wait until its code has ended, when state() is not "cancelling"'
@@ -446,120 +428,30 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
 
     @cached_property
     def _locator(self) -> Locator:
-        return Locator(self.task.app, self.id, self._place, may_move=self._may_move)
+        return Locator(
+            self.task,
+            self.id,
+            self._place,
+            may_move=self._may_move,
+            in_any_queue=self._in_any_queue,
+        )
+
+    @cached_property
+    def _status_reader(self) -> StatusReader:
+        return StatusReader(self.task, self.id, self._locator)
+
+    def _update(self, record: Record) -> None:
+        # The handle keeps a success or a cancel after the server's copy has expired.
+        if self.status not in FINAL or record["status"] in FINAL:
+            self._record = record
+            self.status = JobStatus(record["status"])
+        self.progress = self._status_reader.progress
 
     def _poll(self) -> None:
-        """Refresh the job. Raise if it has a ``once`` name, and no result will come."""
-        self.refresh()
-        if self.is_finished or not self._name or self.state() not in _NO_MORE_RUNS:
-            return
-
-        time.sleep(_LATE_RESULT_S)
-        state = self.state()
-        self.refresh()
-        if self.is_finished or state not in _NO_MORE_RUNS:
-            return
-
-        ended = "is a dead letter" if state == "dead" else "has ended or was deleted"
-        msg = (
-            f"job {self.id} {ended}, and its result is gone: {self.task.name} has a"
-            f" result_ttl of {self.task.result_ttl:g} s; make that as long as once_for"
-        )
-        raise JobFailed(msg) if state == "dead" else ResultExpired(msg)
-
-    def _cancel_scheduled(self, streams: list[str]) -> bool:
-        pool = self.task.app.server
-        for stream, ticket in self._locator.tickets(streams):
-            if not pool.call("XDEL", stream, ticket):
-                return False
-            deleted = cancelling.Deleted(self.id, ticket, "scheduled")
-            trips = cancelling.end_cancelled(stream, [deleted], self.task.result_ttl)
-            run_trips(trips, pool.send).raise_failure()
-            self.status = JobStatus.CANCELLED
-            return True
-        return False
-
-    def _cancel_unfinished(self, streams: list[str]) -> bool:
-        self._read(streams)
-        if self.status in (JobStatus.SUCCESSFUL, JobStatus.CANCELLED):
-            # No search is needed for these. A failed job is searched for, since it may
-            # have been redriven.
-            return False
-        for place in self._locator.places(streams):
-            trips = cancelling.cancel(place, self.task.result_ttl)
-            if run_trips(trips, self.task.app.server.send):
-                self.status = JobStatus.CANCELLED
-                return True
-        return False
-
-    def _read(self, streams: list[str]) -> None:
-        """Update the status and the progress, and note a stream that has the job."""
-        read = "MGET", *(result_key(stream, self.id) for stream in streams)
-        fields = ("progress", "entry") if self._may_be_elsewhere else ("progress",)
-        asked = [(stream, field) for stream in streams for field in fields]
-        hash_reads = [("HGET", steps_key(one, self.id), field) for one, field in asked]
-        *texts, results = self.task.app.server.send([*hash_reads, read])
-        raise_first_error([results])
-
-        for (stream, field), text in zip(asked, texts, strict=True):
-            # This may be an error, if the user may not run HGET.
-            if not isinstance(text, str):
-                continue
-            if field == "progress":
-                self.progress = json.loads(text)
-            else:
-                self._stream = stream
-
-        for stream, text in zip(streams, results, strict=True):
-            if text:
-                self._record = json.loads(text)
-                self.status = JobStatus(self._record["status"])
-                self.progress = self._record.get("progress", self.progress)
-                if self._may_be_elsewhere:
-                    self._stream = stream
-
-    @property
-    def _may_be_elsewhere(self) -> bool:
-        return self._in_any_queue and not self._stream
-
-    def _look_elsewhere(self, own: list[str]) -> str:
-        """Look for the job in other queues, and return its stream or "".
-
-        This usually reads only keys. A wait for the result that takes long also
-        searches the entries, once.
-        """
-        search = Search(self.task, self.id, own)
-        if time.monotonic() < self._search_at:
-            return search.by_keys()
-        self._search_at = math.inf
-        return search.everywhere().stream
-
-    def _search(self) -> tuple[list[str], Found]:
-        """Return the streams to try first, and what a search of the other queues found.
-
-        The first are the job's own stream if that is known, or else those of its task.
-        """
-        own = self._streams()
-        if not self._may_be_elsewhere:
-            return own, Found()
-        found = Search(self.task, self.id, own).everywhere()
-        self._stream = found.stream
-        if found.stream:
-            return [found.stream], found
-        return own, found
-
-    def _can_skip_others(self, others: Found, own: list[str]) -> bool:
-        """Tell whether the job is in its own queue, so that the others need no try.
-
-        This takes a full scan, so it is checked only to avoid waiting for an
-        unavailable queue.
-        """
-        return bool(others.unavailable) and any(self._locator.places(own))
-
-    def _streams(self) -> list[str]:
-        if self._stream:
-            return [self._stream]
-        return all_streams(self.task.app.server, self.task.queue)
+        self._update(self._status_reader.read(is_waiting=True))
+        if self.status is JobStatus.UNKNOWN:
+            time.sleep(_LATE_RESULT_S)
+            self.refresh()
 
     def _pauses(self, timeout: float | timedelta | None) -> Iterator[float]:
         """Return the seconds to sleep between polls for the result.
@@ -574,8 +466,7 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         if timeout_s != 0 and not self.is_finished:
             self._warn_in_a_task()
         began = time.monotonic()
-        if timeout_s != 0:
-            self._search_at = began + _SEARCH_AFTER_S
+        self._status_reader.begin_wait(may_last=timeout_s != 0)
 
         def pause() -> float:
             waited = time.monotonic() - began

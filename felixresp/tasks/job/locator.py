@@ -1,118 +1,117 @@
-"""Find a job's entry in the streams of its queue."""
+"""Find a job's entry, and remember where it was."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from itertools import product
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from redis.exceptions import NoPermissionError
 
-from felixresp.client.cancelling import Place, read_jobs
-from felixresp.client.job_state import (
-    Located,
-    by_result,
-    located,
-    scan_for,
-    search_queue,
-)
+from felixresp.client.cancelling import UNFINISHED, Place, read_jobs
+from felixresp.client.job_state import Located, by_result, located, search_queue
 from felixresp.client.round_trips import RoundTrips, fields_of, run_trips
-from felixresp.client.step_format import steps_key
-from felixresp.job_format import GROUP, job_id_of, time_of
+from felixresp.job_format import GROUP, time_of
 from felixresp.tasks.connection import ConnectionPool
-from felixresp.tasks.deploy.search import CLOCK_SKEW_MS
+from felixresp.tasks.deploy.streams import all_streams
+from felixresp.tasks.job.search import Found, Search
 
 if TYPE_CHECKING:
-    from felixresp.tasks.app import App
-
+    from felixresp.tasks.task import Task
 
 _PAGE = 1000
+_CLOCK_SKEW_MS = 1000
+_IN_QUEUE = *UNFINISHED, "dead", "cancelling"
+_FOUND_STREAMS_MAX = 1000
 
 
 class Locator:
     def __init__(
-        self, app: App, job_id: str, place: Place | None, *, may_move: bool
+        self,
+        task: Task[..., Any],
+        job_id: str,
+        place: Place | None,
+        *,
+        may_move: bool,
+        in_any_queue: bool,
     ) -> None:
         """Prepare the search for one job.
 
         ``place`` is where the job was enqueued, if that is known. Without ``may_move``
         it stays there until it ends.
         """
-        self._app = app
+        self._task = task
         self._id = job_id
-        self._place = place
         self._may_move = may_move
-        self._last_seen = place
+        self._in_any_queue = in_any_queue
+        self.place = place
+        self.last_seen = place
 
-    def places(self, streams: list[str]) -> Iterator[Place]:
-        """Yield where the job may be, the cheapest to find first.
+        self.stream, _ = place or ("", "")  # Empty while it is unknown.
+        if self.may_be_elsewhere:
+            self.stream = task.app.server.found_streams.get(job_id, "")
 
-        The schedule is read before the stream, since a job that comes due moves from
-        the schedule to the end of its stream.
-        """
-        pool = self._app.server
-        if self._place:
-            yield self._place
-        for stream in streams:
-            if entry_id := pool.call("HGET", steps_key(stream, self._id), "entry"):
-                yield stream, entry_id
-        for start, end in self._ranges():
-            if not self._place:
-                yield from self._scheduled(streams, start, end)
-            for stream in streams:
-                for entry_id, words in _entries(pool, stream, start, end):
-                    if job_id_of(entry_id, fields_of(words)) == self._id:
-                        yield stream, entry_id
+    @property
+    def may_be_elsewhere(self) -> bool:
+        """Whether the job may be in another queue than its task's."""
+        return self._in_any_queue and not self.stream
 
-    def tickets(self, streams: list[str]) -> Iterator[Place]:
-        """Yield the job's stream and ticket, if it is scheduled."""
-        for start, end in self._ranges():
-            yield from self._scheduled(streams, start, start if self._place else end)
+    def streams(self) -> list[str]:
+        """Return the job's stream if that is known, or else those of its task."""
+        if self.stream:
+            return [self.stream]
+        return all_streams(self._task.app.server, self._task.queue)
 
-    def locate(self, streams: list[str]) -> Located:
+    # --- in the job's stream, or its task's queue
+
+    def state(self, streams: list[str]) -> Located:
         """Return the job's state, by the cheapest lookup that tells it."""
-        found = self._at(self._last_seen) if self._last_seen else None
+        found = self._at(self.last_seen) if self.last_seen else None
         if found is None and self._may_move:
             ended = self._run(by_result(streams, self._id))
             if self._is_final(ended):
                 return self._if_cancelling(ended) or ended
-            found = self._if_cancelling(ended) or self._search(streams)
-        if found is None:
-            return self._run(by_result(streams, self._id))
-        self._last_seen = found.stream, found.entry_id
-        return found
+            found = self._if_cancelling(ended) or self.search(streams)
+        return found or self._run(by_result(streams, self._id))
 
-    def in_queue(self) -> Located:
-        """Find a job whose place is known. Its state is "unknown" if it has left.
+    def find(self, streams: list[str], *, may_fetch: bool = True) -> Located | None:
+        """Return the job's entry, or None if it is not in these streams.
 
-        Unlike ``locate`` this trusts no result, which may be stored before the job's
-        code has ended. It looks in the order in which a job moves, and so misses none:
-        the schedule, the stream, and the cancelling jobs.
+        This trusts no result, which may be stored before the job's code has ended.
         """
-        assert self._place
-        found = self._at(self._place)
-        if found is None and self._may_move:
-            stream, ticket = self._place
-            # A job that comes due gets an entry ID above its ticket (its scheduled ID).
-            from_ticket = _cursor_at(int(ticket.partition("-")[0]))
-            found = self._scan(stream, "all", from_ticket)
-            found = found or self._scan(stream, "cancelling", "0")
-        return found or Located("unknown")
+        found = self._at(self.last_seen) if self.last_seen else None
+        return found or self.search(streams, may_fetch=may_fetch)
 
-    def _scan(self, stream: str, part: str, cursor: str) -> Located | None:
-        """Scan a part of the stream, from the cursor to its end."""
-        while True:
-            cursor, jobs = self._run(scan_for(self._id, stream, GROUP, part, cursor, 1))
-            if jobs:
-                return _unless_finished(jobs[0])
-            if cursor == "0":
-                return None
+    def search(self, streams: list[str], *, may_fetch: bool = True) -> Located | None:
+        """Search for a job that is not where it was last seen."""
+        # A chosen ID may have both a dead letter and a newer job.
+        prefer = _IN_QUEUE if time_of(self._id) else UNFINISHED
+        for start in self._starts():
+            trips = search_queue(
+                streams, GROUP, self._id, prefer, start=start, may_fetch=may_fetch
+            )
+            if found := unless_finished(self._run(trips)):
+                self.last_seen = found.stream, found.entry_id
+                if self.may_be_elsewhere:
+                    self.stream = found.stream
+                return found
+        return None
+
+    def _starts(self) -> list[str]:
+        """Return the entry IDs from which to search, the likeliest first."""
+        if not self._may_move:
+            return []
+        if self.place:
+            _, ticket = self.place
+            return [ticket]  # A job that comes due gets an entry ID above its ticket.
+        since_ms = time_of(self._id) - _CLOCK_SKEW_MS
+        return [f"{since_ms}-0", "0-0"] if since_ms > 0 else ["0-0"]
 
     def _at(self, place: Place) -> Located | None:
         stream, _ = place
         (row,) = self._run(read_jobs([place]))
-        return _unless_finished(located(stream, row, self._id))
+        return unless_finished(located(stream, row, self._id))
 
     def _is_final(self, ended: Located) -> bool:
         """Tell whether the stored result makes a search of the queue unnecessary.
@@ -122,7 +121,7 @@ class Locator:
         """
         if ended.state == "cancelled":
             # A handle with a place comes from an enqueue, so its job is not a child.
-            return self._place is not None
+            return self.place is not None
         return ended.state == "succeeded" and bool(time_of(self._id))
 
     def _if_cancelling(self, ended: Located) -> Located | None:
@@ -130,63 +129,53 @@ class Locator:
         entry_id = ended.state == "cancelled" and json.loads(ended.result).get("entry")
         return self._at((ended.stream, entry_id)) if entry_id else None
 
-    def _search(self, streams: list[str]) -> Located | None:
-        try:
-            return self._near_enqueue(streams) or _unless_finished(
-                self._run(search_queue(streams, GROUP, self._id))
-            )
-        except NoPermissionError:  # Without XJOB SCAN, the entries have to come here.
-            return next(filter(None, map(self._at, self.places(streams))), None)
-
-    def _near_enqueue(self, streams: list[str]) -> Located | None:
-        """Scan a part of each stream, from the time in a generated ID."""
-        since_ms = time_of(self._id) - CLOCK_SKEW_MS
-        if since_ms < 0:
-            return None
-        cursor = _cursor_at(since_ms)
-        for part, stream in product(("scheduled", "all"), streams):
-            _, jobs = self._run(scan_for(self._id, stream, GROUP, part, cursor, 1))
-            if jobs:
-                return _unless_finished(jobs[0])
-        return None
-
     def _run[T](self, trips: RoundTrips[T]) -> T:
-        return run_trips(trips, self._app.server.send)
+        return run_trips(trips, self._task.app.server.send)
 
-    def _ranges(self) -> list[tuple[str, str]]:
-        """Return the ranges of entry IDs to search, first from the time of the
-        enqueue."""
-        if self._place:
-            _, entry_id = self._place
-            return [(entry_id, "+")]
-        since = str(max(time_of(self._id) - CLOCK_SKEW_MS, 0))
-        return [(since, "+"), ("-", since)]
+    # --- in other queues
 
-    def _scheduled(self, streams: list[str], start: str, end: str) -> Iterator[Place]:
-        for stream in streams:
-            for entry in scheduled_jobs(self._app.server, stream, start, end):
-                if entry["fields"].get("id") == self._id:
-                    yield stream, entry["id"]
+    def is_in(self, own: list[str]) -> bool:
+        """Tell whether the other queues need no search, and note the job's stream."""
+        if self.may_be_elsewhere:
+            with suppress(NoPermissionError):
+                self.stream = self.state(own).stream
+        return not self.may_be_elsewhere
+
+    def search_others(self, own: list[str], *, may_fetch: bool = True) -> Found:
+        """Search the other queues for a job that is not in its task's queue.
+
+        The app remembers the stream, since a status page asks with a new handle each
+        time.
+        """
+        if not self.may_be_elsewhere:
+            return Found()
+        found = Search(self._task.app, self._id, own).everywhere(may_fetch=may_fetch)
+        if found.stream:
+            found_streams = self._task.app.server.found_streams
+            if len(found_streams) >= _FOUND_STREAMS_MAX:
+                found_streams.clear()
+            self.stream = found_streams[self._id] = found.stream
+        return found
+
+    def state_anywhere(self) -> Located:
+        """Return the job's state in any queue. If no other queue has the job, this
+        waits for those that are unavailable."""
+        own = self.streams()
+        job = self.state(own)
+        others = self.search_others(own) if job.state == "unknown" else Found()
+        for stream in [others.stream] if others.stream else others.unavailable:
+            with suppress(NoPermissionError):
+                if (job := self.state([stream])).state != "unknown":
+                    break
+        return job
 
 
-def _cursor_at(time_ms: int) -> str:
-    """Return the cursor of XJOB SCAN for the first entry ID of that time."""
-    return f"{time_ms << 64:x}"
-
-
-def _unless_finished(job: Located | None) -> Located | None:
+def unless_finished(job: Located | None) -> Located | None:
     """Return the job, or None if it has finished.
 
     A finished entry stays in its stream for a moment, or longer for another group.
     """
     return job if job and job.state != "finished" else None
-
-
-def _entries(pool: ConnectionPool, stream: str, start: str, end: str) -> Iterator[Any]:
-    while page := pool.call("XRANGE", stream, start, end, "COUNT", _PAGE):
-        yield from page
-        last_id, _ = page[-1]
-        start = f"({last_id}"
 
 
 def scheduled_jobs(

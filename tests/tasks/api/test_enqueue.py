@@ -129,7 +129,7 @@ def test_a_delayed_job_keeps_its_id_when_it_comes_due(echo, client, worker):
     job = echo.using(run_after=timedelta(milliseconds=1)).enqueue(1)
     until(lambda: client.xlen("mail"))
 
-    assert not job.cancel()
+    assert job.state() == "waiting"
     assert ids(worker.run_until_empty()) == [job.id]
 
 
@@ -137,7 +137,7 @@ def test_a_delayed_job_keeps_its_id_when_it_comes_due(echo, client, worker):
 def test_a_time_in_the_past_means_now(echo, client, run_after):
     job = echo.using(run_after=run_after).enqueue(1)
 
-    assert not job.cancel()
+    assert job.state() == "waiting"
     assert client.xlen("mail") == 1
 
 

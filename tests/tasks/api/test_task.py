@@ -66,17 +66,19 @@ def test_each_task_that_waits_for_a_result_is_warned_once(
     app, worker, caplog, monkeypatch
 ):
     monkeypatch.setattr(job, "_warned", set())
-    other = app.task(name="other")(send)
+    other = app.task(name="other", queue="paused")(send)
+    waiting = other.enqueue("ann")
+    app.server.call("XGROUP", "PAUSE", "paused", "workers")
 
     @app.task(name="plain")
     def wait(timeout: float) -> None:
         with suppress(TimeoutError):
-            other.get_result("absent").result(timeout)
+            other.get_result(waiting.id).result(timeout)
 
     @app.task(name="async")
     async def await_(timeout: float) -> None:
         with suppress(TimeoutError):
-            await other.get_result("absent").aresult(timeout)
+            await other.get_result(waiting.id).aresult(timeout)
 
     wait(0.001)  # Not in a job.
     asyncio.run(await_(0.001))

@@ -13,8 +13,7 @@ import redis
 
 from felixresp.job_format import job_id_at
 from felixresp.tasks import App, connection, current_job
-from felixresp.tasks.deploy import probes, search
-from felixresp.tasks.message import new_job_id
+from felixresp.tasks.deploy import probes
 from felixresp.tasks.testing import InlineWorker
 from tests.docs.support.rules import printed, signed_in
 from tests.shards.nodes import Node
@@ -47,7 +46,7 @@ def new(app):
 @pytest.mark.parametrize("is_declared", [True, False])
 @pytest.mark.parametrize("state", ["scheduled", "waiting", "suspended"])
 def test_signal_cancel_and_result(old, new, client, monkeypatch, state, is_declared):
-    monkeypatch.setattr("felixresp.tasks.job.job._SEARCH_AFTER_S", 0)
+    monkeypatch.setattr("felixresp.tasks.job.status._SEARCH_AFTER_S", 0)
     worker = InlineWorker(old.app)
     if is_declared:
         new.app.configure_queue("old", partitions=2)
@@ -61,15 +60,14 @@ def test_signal_cancel_and_result(old, new, client, monkeypatch, state, is_decla
     assert new.get_result(second.id).cancel(any_state=state != "scheduled")
     worker.run_until_empty()
 
+    new.app.server.found_streams.clear()  # As in another process.
     assert new.get_result(first.id).is_finished is is_declared
     assert new.get_result(first.id).result(WAIT_S) == 7
     assert old.get_result(second.id).status == "CANCELLED"
     assert client.keys(f"*{first.id}:steps") == []
 
 
-@pytest.mark.parametrize("page", [6, 1000])
-def test_a_job_that_was_not_added_at_its_time(old, new, worker, monkeypatch, page):
-    monkeypatch.setattr(search, "_MANY", page)
+def test_a_job_that_was_not_added_at_its_time(old, new, worker):
     calls = [old.prepare() for _ in range(30)]
     for call in calls:
         call.message.id = job_id_at(1)
@@ -92,7 +90,6 @@ def test_an_unknown_id_changes_no_other_queue(old, new, client):
 
 
 def test_an_expired_id_costs_little_in_a_backlog(app, new, client, monkeypatch):
-    monkeypatch.setattr(search, "_MANY", 6)
     other = app.task(queue="old", name="other")(approve)
     *_, last = app.enqueue_many(other.prepare() for _ in range(20))
     job, replies, send = new.get_result(job_id_at(1)), [], new.app.server.send
@@ -106,19 +103,30 @@ def test_an_expired_id_costs_little_in_a_backlog(app, new, client, monkeypatch):
 
     assert not job.cancel(any_state=True)
     assert last.id not in str(replies)
-    assert 0 < client.ttl(f"{{old}}:result:{job.id}:steps") <= 86_400
+    assert client.keys("{old}*:steps") == []
 
 
-def test_a_moved_job_is_cancelled_behind_other_tasks(app, new, monkeypatch):
-    monkeypatch.setattr(search, "_MANY", 6)
-    new.app.configure_queue("old")
-    call = new.using(queue="old").prepare()
-    call.message.id = new_job_id()
+@pytest.mark.parametrize("rule", ["+xjob|scan", "-xjob|scan"])
+def test_a_moved_job_is_cancelled_behind_other_tasks(app, client, new, rule):
     other = app.task(queue="old", name="other")(approve)
-    app.enqueue_many(other.prepare() for _ in range(20))
-    (job,) = new.app.enqueue_many([call])
+    calls = [other.prepare() for _ in range(1500)]
+    calls.append(app.task(queue="old")(approve).prepare())
+    calls[-1].message.id = job_id_at(1)
+    *_, job = app.enqueue_many(calls)
+    client.execute_command("ACL SETUSER app reset on >app ~* +@all", rule)
+    new.app.url = new.app.url.replace("//", "//app:app@")
 
-    assert new.get_result(job.id).cancel(any_state=True)
+    assert new.get_result(job.id).state() == "waiting"
+    assert new.get_result(job.id).cancel()
+
+
+def test_only_the_queues_of_tasks_are_searched(new, client):
+    job_id = job_id_at(1)
+    client.xgroup_create("celery", "workers", 0, mkstream=True)
+    client.execute_command("XCFGSET celery DUE-FIELD run_after")
+    client.xadd("celery", {"task": "add", "id": job_id, "message": "{}"})
+
+    assert not new.get_result(job_id).cancel()
 
 
 def test_a_refresh_costs_one_command_for_all_other_queues(new, monkeypatch):
@@ -196,3 +204,28 @@ def test_a_shard_that_hangs_fails_only_its_own_jobs(tmp_path, monkeypatch):
         InlineWorker(app).run_until_empty()
 
         assert (own.result(0), moved.result(0)) == (7, 7)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_declared", [True, False])
+def test_a_job_in_a_shard_that_hangs_is_not_gone(tmp_path, monkeypatch, is_declared):
+    with Node(tmp_path, 2) as node, closing(App(node.url)) as app:
+        task = app.task(queue="b")(approve)
+        app.configure_queue("a")  # It is on shard 1.
+        call = task.using(queue="a").prepare()
+        call.message.id = job_id_at(1)
+        (job,) = app.enqueue_many([call])
+        if not is_declared:
+            del app.queues["a"]
+        assert task.get_result(job_id_at(2)).status == "UNKNOWN"
+
+        shard = node.children()["shard 1"]
+        monkeypatch.setattr(probes, "_REPLY_S", 0.5)
+        os.kill(shard, signal.SIGSTOP)
+        try:
+            assert task.get_result(job.id).status == "PENDING"
+            # Now wait until the router leaves the shard out of its replies.
+            monkeypatch.setattr(probes, "_REPLY_S", WAIT_S)
+            assert task.get_result(job.id).status == "PENDING"
+        finally:
+            os.kill(shard, signal.SIGCONT)

@@ -220,10 +220,22 @@ def test_the_last_failure_is_a_dead_letter_that_can_be_redriven(app, worker, sen
     assert [name for name, _ in sent].count("task_finished") == 1
 
     app.server.call("XDLQ", "REDRIVE", "default", "workers", "ALL")
+    result.refresh()
+    assert (result.status, result.finished_at) == ("READY", None)
     worker.run_until_empty()
     result.refresh()
 
     assert (result.return_value, statuses) == (4, ["RUNNING"] * 4)
+
+
+def test_a_job_that_a_raw_command_has_deleted_keeps_its_record(app, monkeypatch):
+    monkeypatch.setattr("felixresp.tasks.job.status._SEARCH_EVERY_S", 0)
+    result = add.enqueue(1)
+    ((entry_id, _),) = app.server.call("XRANGE", "default", "-", "+")
+    app.server.call("XJOB", "CANCEL", "default", "workers", entry_id)
+
+    assert add.get_job(result.id).status == "UNKNOWN"
+    assert add.get_result(result.id).status == "READY"
 
 
 def test_values_become_what_json_makes_of_them(worker):

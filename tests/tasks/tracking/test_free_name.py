@@ -101,7 +101,7 @@ def test_a_redriven_job_keeps_its_name(client, echo, worker, delay):
     worker.run_until_empty()
     client.execute_command("XDLQ REDRIVE default workers ALL")
 
-    assert echo.find("a").status == "FAILED"
+    assert echo.find("a").status == "PENDING"
     assert_keeps_its_name(job, "waiting")
 
 
@@ -314,18 +314,17 @@ def test_a_discard_by_someone_else_frees_the_name(client, echo, worker, before_d
     assert job.free_name(discard=True) is True
 
 
-def test_a_producer_needs_a_further_rule_only_to_discard(app, client, echo, worker):
+def test_a_producer_needs_a_rule_only_to_discard(app, client, echo, worker):
     first = dead_job(echo, worker)
-    first.free_name()
+    first.free_name(discard=False)
     second = dead_job(echo, worker)
     printed("task-producer").for_queues("default").create(client)
     app.url = signed_in(app.url)
+    assert first.free_name() is False
+    assert client.execute_command("XDLQ LEN default workers") == 1
 
-    with pytest.raises(NoPermissionError, match=r"discard=True\) needs") as raised:
-        second.free_name(discard=True)
-    assert second.free_name() is True
-
-    rule = str(raised.value).split("ACL rule ")[1]
-    client.execute_command("ACL SETUSER printed", rule)
-    second.free_name(discard=True)
+    client.execute_command("ACL SETUSER printed -xdlq|discard")
+    with pytest.raises(NoPermissionError, match=r"the ACL rule \+xdlq\|discard"):
+        second.free_name()
+    assert second.free_name(discard=False) is True
     assert client.execute_command("XDLQ LEN default workers") == 1

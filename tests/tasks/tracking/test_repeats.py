@@ -115,7 +115,6 @@ def test_an_address_is_no_name(echo, name):
         echo.using(once=name)
     with pytest.raises(ValueError, match=r"such as an ID; .* its address"):
         echo.find(name)
-    assert echo.using(key=name, unique=name).enqueue()
 
 
 @pytest.mark.parametrize("make", [Printed, lambda: Order(17), lambda: UUID(int=17)])

@@ -117,9 +117,10 @@ def test_a_chosen_id_that_is_used_again(client, echo, worker, state):
 @pytest.mark.parametrize("job_id", ["1", ""])
 def test_a_short_id_does_not_page_through_the_backlog(app, client, echo, job_id):
     app.enqueue_many(echo.prepare("1") for _ in range(300))
+    job = echo.get_result(job_id)
     client.config_resetstat()
 
-    assert echo.get_result(job_id).state() == "unknown"
+    assert job.state() == "unknown"
     assert client.info("commandstats")["cmdstat_xjob|scan"]["calls"] == 3
 
 
