@@ -40,7 +40,7 @@ async def write_invoice(order: Order) -> str:
 async def create_invoice(order: Order) -> dict[str, str]:
     job = await write_invoice.using(
         once=order.number,  # A request that is repeated gets the first one's job.
-        once_for=timedelta(days=2),  # Longer than the job's retries.
+        once_for=timedelta(days=2),  # As long as the result is kept.
         key=order.customer,  # This keeps each customer's invoices in order.
     ).aenqueue(order)
     return {"id": job.id}
