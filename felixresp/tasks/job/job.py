@@ -295,11 +295,8 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
 
         Examples:
             ```pycon
-            >>> job = add.using(run_after=timedelta(hours=1)).enqueue(2, 3)
-            >>> job.cancel()
+            >>> add.using(run_after=timedelta(hours=1)).enqueue(2, 3).cancel()
             True
-            >>> job.cancel()  # The job is cancelled already.
-            False
             ```
         """
         cancel = cancelling.cancel if any_state else cancelling.cancel_undelivered

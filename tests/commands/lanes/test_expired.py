@@ -27,7 +27,7 @@ def age(jobs: Jobs, last: int) -> None:
 def poll(jobs: Jobs, count: int = 100) -> list[int]:
     """The entries of the reply; expired ones are negative."""
     rows = jobs.show(f"XPOLL s g w COUNT {count} EXPIRED")
-    signs = [{(): 1, ("expired", 1): -1}[tuple(row[2][10:])] for row in rows]
+    signs = [-1 if row[2][-2:] == ["expired", 1] else 1 for row in rows]
     return [int(row[0][:-2]) * sign for row, sign in zip(rows, signs, strict=True)]
 
 

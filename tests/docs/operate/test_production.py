@@ -35,7 +35,7 @@ def test_both_tasks_run_and_only_one_keeps_a_result(server):
     names["smtp"].send.assert_called_once_with("ann")
     assert exported.result(WAIT_S) is None
     sent.refresh()
-    assert not sent.is_finished
+    assert sent.status == "UNKNOWN"
     names["app"].close()
 
 
