@@ -34,6 +34,14 @@ def lacks_id(node: Node, sought_hash: bytes) -> bool:
     return node.id_hashes is not None and node.id_hashes.find(sought_hash) < 0
 
 
+def count_lacking(nodes: list[Node], sought_hash: bytes) -> int:
+    """Return how many of the leading nodes are ruled out."""
+    for count, node in enumerate(nodes):
+        if not lacks_id(node, sought_hash):
+            return count
+    return len(nodes)
+
+
 def hash_ids(stream: Stream, node: Node) -> None:
     """Give a sealed node in memory its hashes, unless it has them."""
     if node.id_hashes is not None or node.payload is None:

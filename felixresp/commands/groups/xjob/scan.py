@@ -159,11 +159,10 @@ class Scan:
             job_ids.hash_ids(stream, nodes[0])
             return False
 
-        for node in next_nodes(_SKIP_NODES_MAX):
-            if not job_ids.lacks_id(node, self._id_hash):
-                break
-            self.position = node.last + 1
-            self.work += _ID_COST * 2
+        nodes = next_nodes(_SKIP_NODES_MAX)
+        count = job_ids.count_lacking(nodes, self._id_hash)
+        self.position = nodes[count - 1].last + 1
+        self.work += count * _ID_COST
         return True
 
     def _next_candidate(self, group: Group | None, start: EntryID) -> EntryID:
