@@ -20,6 +20,7 @@ from felixresp.cli.copy.collection_pages import (
     is_as_noted,
     read_collections,
 )
+from felixresp.cli.copy.expiry import written_expiry_ms
 from felixresp.cli.copy.notes import CHANGED, Note, Notes
 from felixresp.cli.copy.paging import key_batches
 from felixresp.cli.output.progress import Report
@@ -170,4 +171,5 @@ def _additions(collection: Collection, page: Page) -> Iterator[Request]:
 
 def _expiry(collection: Collection) -> Iterator[Request]:
     if collection.expire_ms >= 0:
-        yield "PEXPIREAT", collection.key, collection.expire_ms
+        key = collection.key
+        yield "PEXPIREAT", key, written_expiry_ms(key, collection.expire_ms)

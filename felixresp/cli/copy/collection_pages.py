@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any
 
+from felixresp.cli.copy.expiry import compared_expiry_ms
 from felixresp.cli.copy.paging import PAGE_BYTES, PAGE_FIRST, PAGE_MAX, next_count
 from felixresp.tools.queries.connection import Request, checked, packed
 from felixresp.tools.queries.endpoint import Endpoint, is_deleted
@@ -79,7 +80,8 @@ class Content:
     def __init__(self, collection: Collection) -> None:
         self.count = 0
         self._kind = collection.kind
-        self._persistent_sum = _hashed(collection.kind, collection.expire_ms)
+        expire_ms = compared_expiry_ms(collection.key, collection.expire_ms)
+        self._persistent_sum = _hashed(collection.kind, expire_ms)
         # For hash fields that expire: the sum of their hashes, their number and the
         # latest expiry.
         self._expiring_sum = self._expiring_count = self._latest_ms = 0

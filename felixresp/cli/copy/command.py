@@ -11,7 +11,7 @@ import re
 import signal
 import sqlite3
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -35,6 +35,7 @@ from felixresp.cli.failures import EXIT_INCOMPLETE, Parser, fail
 from felixresp.cli.output.progress import Report
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.shards import ask_down_shards, down_text
+from felixresp.engine.keys.job_keys import has_job_key_form
 from felixresp.system.processes import interruptible_waits
 from felixresp.tools.queries.connection import checked
 from felixresp.tools.queries.endpoint import Endpoint
@@ -238,7 +239,7 @@ class _Copy:
             copy_libraries(*ends, self._notes, self.report, replace=self._replace)
             copy_scripts(*ends, self.report)
 
-        for page in key_pages(self._source, patterns):
+        for page in self._pages(patterns):
             if changed := self._changed(page):
                 self._copy_keys(changed)
             writes.poll()
@@ -249,6 +250,17 @@ class _Copy:
             types = self._types(self._source, keys)
             deleted = [key for key, kind in types.items() if kind == b"none"]
             self._delete(deleted, "deleted in the source, but modified in the target")
+
+    def _pages(self, patterns: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+        """Yield the source's keys. Jobs' names and steps come last, since the target
+        lets them expire while it lacks their stream."""
+        has_job_keys = False
+        for page in key_pages(self._source, patterns):
+            others = [key for key in page if not has_job_key_form(key)]
+            has_job_keys = has_job_keys or len(others) < len(page)
+            yield others
+        for page in key_pages(self._source, patterns) if has_job_keys else ():
+            yield [key for key in page if has_job_key_form(key)]
 
     def _changed(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         """Mark the keys as seen in this run, and return those that may need copying."""

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Any, cast
 
+from felixresp.cli.copy.expiry import compared_expiry_ms, written_expiry_ms
 from felixresp.cli.copy.notes import CHANGED, Note, Notes
 from felixresp.cli.copy.paging import key_batches
 from felixresp.cli.output.progress import Report
@@ -25,24 +26,27 @@ _NO_SUCH_KEY = -2  # PEXPIRETIME's reply for a key that has expired or been dele
 
 @dataclass(frozen=True, slots=True)
 class _Value:
+    key: bytes
     kind: bytes
     data: bytes
     expire_ms: int
 
     @property
     def fingerprint(self) -> bytes:
-        digest = blake2b(b"%b %d " % (self.kind, self.expire_ms), digest_size=16)
+        expire_ms = compared_expiry_ms(self.key, self.expire_ms)
+        digest = blake2b(b"%b %d " % (self.kind, expire_ms), digest_size=16)
         # Ignore a HyperLogLog's cached count, which PFCOUNT on Redis changes although
         # the content stays the same.
         digest.update(without_count(self.data) if is_counter(self.data) else self.data)
         return digest.hexdigest().encode()
 
-    def request(self, key: bytes) -> Request:
-        expires = self.expire_ms >= 0
+    def request(self) -> Request:
+        key, expires = self.key, self.expire_ms >= 0
+        expire_ms = written_expiry_ms(key, self.expire_ms)
         if self.kind == _STRING:
-            return "SET", key, self.data, *(("PXAT", self.expire_ms) if expires else ())
+            return "SET", key, self.data, *(("PXAT", expire_ms) if expires else ())
         if expires:
-            return "RESTORE", key, self.expire_ms, self.data, "REPLACE", "ABSTTL"
+            return "RESTORE", key, expire_ms, self.data, "REPLACE", "ABSTTL"
         return "RESTORE", key, 0, self.data, "REPLACE"
 
 
@@ -118,9 +122,7 @@ class ValueCopy:
         # run could take them for another client's keys and refuse to update them.
         self._notes.write(dict.fromkeys(to_write, Note()))
 
-        replies = self._target.ask_all(
-            [value.request(key) for key, value in to_write.items()]
-        )
+        replies = self._target.ask_all([value.request() for value in to_write.values()])
         for key, reply in zip(list(to_write), replies, strict=True):
             if isinstance(reply, ReplyError):
                 del to_write[key]
@@ -164,7 +166,7 @@ def _read(
     checked([reply for reply in (*data.values(), *expiries) if not is_deleted(reply)])
 
     return {
-        key: _Value(types[key], data[key], expire_ms)
+        key: _Value(key, types[key], data[key], expire_ms)
         for key, expire_ms in zip(keys, expiries, strict=True)
         if isinstance(data[key], bytes) and expire_ms != _NO_SUCH_KEY
     }

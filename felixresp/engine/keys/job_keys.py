@@ -71,6 +71,12 @@ def is_job_key(value: Value) -> bool:
     return type(value) is Hash and value.key.find(b":steps") >= 0
 
 
+def has_job_key_form(key: bytes) -> bool:
+    return len(key) <= _KEY_BYTES_MAX and bool(
+        _NAME.fullmatch(key) or _STEPS.match(key)
+    )
+
+
 class JobCheck:
     """One check whether a key's job can still run. In doubt, the key is kept."""
 
