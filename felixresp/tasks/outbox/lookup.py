@@ -1,25 +1,42 @@
-"""Read the outbox in the application's process, which may share its connection."""
+"""Ask the outbox for a job, without disturbing the application's own connections."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any
 
 from felixresp.tasks.outbox.database import Database
 from felixresp.tasks.outbox.drivers import libraries
 from felixresp.worker.failures import warn
 
+_ANSWER_S = 2.0
+_THREADS = 2
+
 
 def may_have_row(connect: Callable[[], Any], job_id: str) -> bool:
-    """Tell whether the job is a row of the outbox, or the database does not say."""
+    """Tell whether the job is a row of the outbox, or the database does not say.
+
+    Another thread asks, so that Django uses another connection: a failed query would
+    roll back the caller's transaction. The wait is short, since the caller may hold the
+    last connection of a pool.
+    """
+    answer = _threads(os.getpid()).submit(_has_row, connect, job_id)
     try:
-        with opened(connect, connect()) as database:
-            return database.has_row(job_id)
+        return answer.result(_ANSWER_S)
     except Exception as error:  # Each driver has its own errors.
+        answer.cancel()
         _warn_once(type(error).__name__)
         return True
+
+
+@cache
+def _threads(pid: int) -> ThreadPoolExecutor:
+    """Return this process's threads: a forked child needs its own."""
+    return ThreadPoolExecutor(_THREADS, f"felixresp-outbox-{pid}")
 
 
 @lru_cache(maxsize=10)
@@ -27,34 +44,28 @@ def _warn_once(error_name: str) -> None:
     warn("cannot read the outbox, so a job that is gone stays PENDING: %s", error_name)
 
 
-@contextmanager
-def opened(connect: Callable[[], Any], connection: Any) -> Iterator[Database]:
-    """Use what ``connect`` has returned, and close it unless the caller shares it."""
-    # SQLAlchemy's pool wraps the driver's connection.
+def _has_row(connect: Callable[[], Any], job_id: str) -> bool:
+    connection = connect()
+    # SQLAlchemy's pool wraps the driver's connection, and gets it back unchanged.
     raw = getattr(connection, "dbapi_connection", connection)
-    if "django" in libraries(connection):
-        was_open = connection.connection is not None
-        try:
-            yield Database(lambda: connection, is_borrowed=True)
-        finally:
-            if not was_open:
-                connection.close()
-    elif _is_in_memory(raw):
-        with _borrowing(connect, connection, raw):
-            yield Database(lambda: raw, is_borrowed=True)
-    else:
-        with closing(Database(lambda: connection)) as database:
-            yield database
+    is_shared = is_in_memory(raw) or (
+        "sqlite3" in libraries(raw) and raw.in_transaction
+    )
+    with (
+        borrowing(connect, connection, raw) if is_shared else closing(connection),
+        closing(Database(lambda: raw, is_borrowed=True)) as database,
+    ):
+        return database.has_row(job_id)
 
 
-def _is_in_memory(raw: Any) -> bool:
+def is_in_memory(raw: Any) -> bool:
     """Tell whether the database ends with its last connection."""
     query = "SELECT 1 FROM pragma_database_list WHERE name = 'main' AND file = ''"
     return "sqlite3" in libraries(raw) and bool(raw.execute(query).fetchall())
 
 
 @contextmanager
-def _borrowing(connect: Callable[[], Any], connection: Any, raw: Any) -> Iterator[None]:
+def borrowing(connect: Callable[[], Any], connection: Any, raw: Any) -> Iterator[None]:
     """Leave the database, and a transaction that the test has begun, open."""
     was_in_transaction = raw.in_transaction
     try:

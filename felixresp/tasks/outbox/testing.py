@@ -6,8 +6,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from felixresp.tasks.django import plain
+from felixresp.tasks.outbox.database import Database
 from felixresp.tasks.outbox.drivers import libraries
-from felixresp.tasks.outbox.lookup import opened
+from felixresp.tasks.outbox.lookup import borrowing, is_in_memory
 from felixresp.tasks.outbox.relay import move_once
 
 if TYPE_CHECKING:
@@ -21,5 +22,9 @@ def relay_in_test(app: App) -> int:
     connection = app.outbox()
     if "django" in libraries(connection):
         return plain.outside_the_loop(partial(move_once, app))
-    with opened(app.outbox, connection) as database:
-        return move_once(app, database)
+    # SQLAlchemy's pool wraps the driver's connection.
+    raw = getattr(connection, "dbapi_connection", connection)
+    if not is_in_memory(raw):
+        return move_once(app, Database(lambda: connection))
+    with borrowing(app.outbox, connection, raw):
+        return move_once(app, Database(lambda: raw, is_borrowed=True))
