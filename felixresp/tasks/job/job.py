@@ -280,6 +280,7 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
 
         Without ``any_state``, this cancels a job that is scheduled or was never
         delivered to a worker. ``True`` then means that none of its code ever runs.
+        Only a crash of a server without durable claims can forget a delivery.
 
         Args:
             any_state: Also cancel a job that is running, retrying, suspended, woken or
