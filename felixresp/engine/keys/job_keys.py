@@ -38,6 +38,8 @@ _GROUP: Final = GROUP.encode()
 # The first group of each is the stream's key, in braces unless it has a hash tag.
 _NAME: Final = re.compile(rb"([^}]*\}.*):once:[0-9a-f]{32}", re.DOTALL)
 _STEPS: Final = re.compile(rb"([^}]*\}.*?):result:(.+?):steps(?=:|\Z)", re.DOTALL)
+_NAME_END_BYTES: Final = 37  # "once:" and the digest.
+_LETTER_O: Final = 111
 _KEY_BYTES_MAX: Final = 4096  # A longer key could take _STEPS too long.
 _NAME_VALUE_BYTES_MAX: Final = 2000
 
@@ -65,10 +67,13 @@ class _Unfinished(Exception):
 
 
 def is_job_key(value: Value) -> bool:
-    """Rule out nearly all other keys, at the cost of one search of the key."""
+    """Rule out nearly all other keys, cheaply."""
+    key = value.key
     if type(value) is String:
-        return value.key.find(b":once:") >= 0
-    return type(value) is Hash and value.key.find(b":steps") >= 0
+        # Test one byte first. A search of each key would slow the expiry by a tenth.
+        at = len(key) - _NAME_END_BYTES
+        return at >= 0 and key[at] == _LETTER_O and key.find(b":once:") >= 0
+    return type(value) is Hash and key.find(b":steps") >= 0
 
 
 def has_job_key_form(key: bytes) -> bool:
