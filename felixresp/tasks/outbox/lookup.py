@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from functools import cache, lru_cache
+from functools import lru_cache
 from typing import Any
 
+from felixresp.tasks.connection import thread_pool
 from felixresp.tasks.outbox.database import Database
-from felixresp.tasks.outbox.drivers import libraries
+from felixresp.tasks.outbox.drivers import libraries, unwrapped
 from felixresp.worker.failures import warn
 
 _ANSWER_S = 2.0
@@ -24,19 +23,13 @@ def may_have_row(connect: Callable[[], Any], job_id: str) -> bool:
     roll back the caller's transaction. The wait is short, since the caller may hold the
     last connection of a pool.
     """
-    answer = _threads(os.getpid()).submit(_has_row, connect, job_id)
+    answer = thread_pool("outbox", _THREADS).submit(_has_row, connect, job_id)
     try:
         return answer.result(_ANSWER_S)
     except Exception as error:  # Each driver has its own errors.
         answer.cancel()
         _warn_once(type(error).__name__)
         return True
-
-
-@cache
-def _threads(pid: int) -> ThreadPoolExecutor:
-    """Return this process's threads: a forked child needs its own."""
-    return ThreadPoolExecutor(_THREADS, f"felixresp-outbox-{pid}")
 
 
 @lru_cache(maxsize=10)
@@ -46,8 +39,7 @@ def _warn_once(error_name: str) -> None:
 
 def _has_row(connect: Callable[[], Any], job_id: str) -> bool:
     connection = connect()
-    # SQLAlchemy's pool wraps the driver's connection, and gets it back unchanged.
-    raw = getattr(connection, "dbapi_connection", connection)
+    raw = unwrapped(connection)
     is_shared = is_in_memory(raw) or (
         "sqlite3" in libraries(raw) and raw.in_transaction
     )
@@ -66,7 +58,7 @@ def is_in_memory(raw: Any) -> bool:
 
 @contextmanager
 def borrowing(connect: Callable[[], Any], connection: Any, raw: Any) -> Iterator[None]:
-    """Leave the database, and a transaction that the test has begun, open."""
+    """Leave the database, and a transaction that the caller has begun, open."""
     was_in_transaction = raw.in_transaction
     try:
         yield
@@ -80,7 +72,7 @@ def borrowing(connect: Callable[[], Any], connection: Any, raw: Any) -> Iterator
             connection.close()
         elif (other := connect()) is not connection:
             # connect() opens a new connection each time, so neither of these two is the
-            # test's own.
+            # caller's own.
             raw.commit()
             other.close()
             connection.close()

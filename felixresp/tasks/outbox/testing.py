@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from felixresp.tasks.django import plain
 from felixresp.tasks.outbox.database import Database
-from felixresp.tasks.outbox.drivers import libraries
+from felixresp.tasks.outbox.drivers import libraries, unwrapped
 from felixresp.tasks.outbox.lookup import borrowing, is_in_memory
 from felixresp.tasks.outbox.relay import move_once
 
@@ -22,8 +22,7 @@ def relay_in_test(app: App) -> int:
     connection = app.outbox()
     if "django" in libraries(connection):
         return plain.outside_the_loop(partial(move_once, app))
-    # SQLAlchemy's pool wraps the driver's connection.
-    raw = getattr(connection, "dbapi_connection", connection)
+    raw = unwrapped(connection)
     if not is_in_memory(raw):
         return move_once(app, Database(lambda: connection))
     with borrowing(app.outbox, connection, raw):
