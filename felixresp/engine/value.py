@@ -23,8 +23,8 @@ class Value:
     TYPE: ClassVar[bytes]  # Its name in TYPE and SCAN.
     EVENT_CLASS: ClassVar[str]  # Its letter in notify-keyspace-events.
     __slots__ = (
-        "blocks", "db", "epoch", "expires", "expires_at_ms", "is_overdue", "is_result",
-        "key", "ledger", "number", "position", "used_ms",
+        "blocks", "db", "epoch", "expires", "expires_at_ms", "is_kept_name",
+        "is_result", "key", "ledger", "number", "position", "used_ms",
     )  # fmt: skip
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
@@ -39,7 +39,8 @@ class Value:
         self.expires_at_ms = 0
         self.expires = False
         self.is_result = False  # Whether its database's ResultIndex counts it.
-        self.is_overdue = False  # A name that is kept only while its job can run.
+        # Whether this is a ``once`` name that is past its expiry, and kept for its job.
+        self.is_kept_name = False
 
         self.used_ms = 0
         # Ledger.epoch at the last change. While they are equal, touch() has no work.

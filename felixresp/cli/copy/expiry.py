@@ -8,7 +8,7 @@ _MARGIN_MS = 60_000
 
 
 def compared_expiry_ms(key: bytes, expire_ms: int) -> int:
-    """Return the expiry for a fingerprint. Each server moves a job's by itself."""
+    """Return the expiry for a fingerprint, which ignores the time of a job's key."""
     return min(expire_ms, 0) if has_job_key_form(key) else expire_ms
 
 

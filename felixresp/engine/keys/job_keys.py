@@ -35,7 +35,8 @@ Load = Callable[[NotResident], bool]  # Returns False if the store has failed.
 
 RECHECK_MS: Final = 3_600_000
 _GROUP: Final = GROUP.encode()
-# The first group of each is the stream's key, in braces unless it has a hash tag.
+# The first group of both patterns is the stream's key, which is in braces unless it has
+# a hash tag.
 _NAME: Final = re.compile(rb"([^}]*\}.*):once:[0-9a-f]{32}", re.DOTALL)
 _STEPS: Final = re.compile(rb"([^}]*\}.*?):result:(.+?):steps(?=:|\Z)", re.DOTALL)
 _NAME_END_BYTES: Final = 37  # "once:" and the digest.
@@ -62,11 +63,11 @@ class _Job(NamedTuple):
     is_ticket: bool  # The job gets another entry ID when it comes due.
 
 
-class _Unfinished(Exception):
+class _ReadLimitReached(Exception):
     """The check has read as much as it may. The next one continues from there."""
 
 
-def is_job_key(value: Value) -> bool:
+def may_be_job_key(value: Value) -> bool:
     """Rule out nearly all other keys, cheaply."""
     key = value.key
     if type(value) is String:
@@ -101,7 +102,7 @@ class JobCheck:
         self._database.note_expiry(value)
         # Steps must not end with their job: a cancel reads them afterwards, for the
         # job's children.
-        value.is_overdue = type(value) is String
+        value.is_kept_name = type(value) is String
         return True
 
     def may_have_job(self, value: Value) -> bool:
@@ -110,7 +111,7 @@ class JobCheck:
         if job is None or stream is None:
             return False
 
-        with suppress(_Unfinished):
+        with suppress(_ReadLimitReached):
             for _ in range(_LOADS_MAX):
                 try:
                     return self._has_job(value, stream, job)
@@ -118,7 +119,7 @@ class JobCheck:
                     self.cost += _LOAD_COST
                     if self._load is None or not self._load(missing):
                         return True
-        self._recheck_ms = 1
+        self._recheck_ms = 1  # The check is undecided, so continue it soon.
         return True
 
     def _stream_of(self, job: _Job) -> Stream | None:
@@ -129,22 +130,25 @@ class JobCheck:
         return None
 
     def _has_job(self, value: Value, stream: Stream, job: _Job) -> bool:
-        """Raises NotResident and _Unfinished."""
-        entries = self._database.job_entries
-        if job.entry_id and not job.is_ticket:
+        """Raises NotResident and _ReadLimitReached."""
+        if not job.entry_id:  # The hash has only early signals.
+            return self._is_found_by_id(value, stream, job.job_id)
+        if not job.is_ticket:
             return _can_run(stream, job.entry_id)
 
-        if job.is_ticket:
-            if value not in entries and _is_scheduled(stream, job.entry_id):
+        entries = self._database.job_entries
+        if value not in entries:
+            if _is_scheduled(stream, job.entry_id):
                 return True
-            if value not in entries:
-                self._read_names(stream)
-            return value in entries and _can_run(stream, entries[value])
+            self._read_names(stream)
+        return value in entries and _can_run(stream, entries[value])
 
-        # The hash has only early signals. The entry found last time may be a ticket.
-        if not (value in entries and _is_queued(stream, entries[value])):
-            entries[value] = self._search(stream, job.job_id)
-        return _is_queued(stream, entries[value])
+    def _is_found_by_id(self, value: Value, stream: Stream, job_id: bytes) -> bool:
+        """Look where the job was found last time, and search if it has left."""
+        entries = self._database.job_entries
+        if not _is_queued(stream, entries.get(value, 0)):
+            entries[value] = self._search(stream, job_id)
+        return entries[value] != 0
 
     def _read_names(self, stream: Stream) -> None:
         """Note the entry of each named job that has come due since the last call.
@@ -200,7 +204,7 @@ class JobCheck:
 
     def _begin_reading(self, stream: Stream, nodes: list[Node], at: int) -> None:
         if self._nodes_read >= _NODES_MAX:
-            raise _Unfinished
+            raise _ReadLimitReached
         job_ids.require_first(stream, nodes[at : at + job_ids.READ_NODES])
         self._nodes_read += 1
         self.cost += _NODE_COST

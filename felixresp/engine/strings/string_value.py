@@ -49,8 +49,8 @@ class String(Value):
         """Return a copy for a checkpoint."""
         copy = String(self.ledger, self.number, self.db, self.key)
         copy.load(self.data)
-        # An overdue name is stored as due, so that the next start checks it again.
-        copy.expire_ms = 1 if self.is_overdue else self.expire_ms
+        # A kept name is stored as due, so that the next start checks it again.
+        copy.expire_ms = 1 if self.is_kept_name else self.expire_ms
         return copy
 
     @property

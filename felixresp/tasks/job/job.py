@@ -22,7 +22,7 @@ from felixresp.job_format import GROUP, time_of
 from felixresp.tasks.connection import in_thread
 from felixresp.tasks.errors import JobCancelled, JobFailed, ResultExpired, total_seconds
 from felixresp.tasks.job.locator import Locator
-from felixresp.tasks.job.search import Found, Search
+from felixresp.tasks.job.search import Search
 from felixresp.tasks.job.status import FINAL, JobStatus, Record, StatusReader
 from felixresp.tasks.message import current_job
 from felixresp.tasks.queues import side_key_rule
@@ -258,10 +258,11 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
 
         locator, app = self._locator, self.task.app
         own = locator.streams()
-        others = Found() if locator.is_in(own) else locator.search_others(own)
+        locator.search_own(own)
+        others = locator.search_others(own)
         send([locator.stream] if locator.stream else own, KEEP_MS)
 
-        # No queue that has answered has the job. It may still be in the outbox.
+        # A job that was not found may be in an unavailable queue, or in the outbox.
         may_be_a_row = app.outbox and locator.may_be_elsewhere
         possible = Search(app, self.id, own).app_streams() if may_be_a_row else []
         for stream in dict.fromkeys([*possible, *others.unavailable]):
@@ -409,14 +410,12 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         locator = self._locator
         try:
             # Fetching the entries would miss a cancelling job.
-            found = locator.find([locator.stream], may_fetch=False) or Located(
-                "unknown"
-            )
+            found = locator.find([locator.stream], may_fetch=False)
         except NoPermissionError as error:
             msg = f"{error}; free_name needs the ACL rules +xjob|get +xjob|scan"
             raise NoPermissionError(msg) from None
-        if found.state in ("dead", "unknown"):
-            return found
+        if found is None or found.state == "dead":
+            return found or Located("unknown")
         if found.state == "cancelling":
             advice = 'wait until its code has ended, when state() is not "cancelling"'
         else:

@@ -48,7 +48,7 @@ class Locator:
         self.place = place
         self.last_seen = place
 
-        self.stream, _ = place or ("", "")  # Empty while it is unknown.
+        self.stream, _ = place or ("", "")  # Empty until the job's stream is known.
         if self.may_be_elsewhere:
             self.stream = task.app.server.found_streams.get(job_id, "")
 
@@ -134,12 +134,11 @@ class Locator:
 
     # --- in other queues
 
-    def is_in(self, own: list[str]) -> bool:
-        """Tell whether the other queues need no search, and note the job's stream."""
+    def search_own(self, own: list[str]) -> None:
+        """Note the job's stream if the task's own queue has the job or its result."""
         if self.may_be_elsewhere:
             with suppress(NoPermissionError):
                 self.stream = self.state(own).stream
-        return not self.may_be_elsewhere
 
     def search_others(self, own: list[str], *, may_fetch: bool = True) -> Found:
         """Search the other queues for a job that is not in its task's queue.
@@ -179,12 +178,10 @@ def unless_finished(job: Located | None) -> Located | None:
 
 
 def scheduled_jobs(
-    pool: ConnectionPool, stream: str, start: str = "-", end: str = "+"
+    pool: ConnectionPool, stream: str, start: str = "-"
 ) -> Iterator[dict[str, Any]]:
     """Yield the ``id`` (a ticket), ``due`` and ``fields`` of each scheduled job."""
-    while page := pool.call("XSCHEDULE", "LIST", stream, start, end, "COUNT", _PAGE):
+    while page := pool.call("XSCHEDULE", "LIST", stream, start, "+", "COUNT", _PAGE):
         for entry in map(fields_of, page):
             yield entry | {"fields": fields_of(entry["fields"])}
-        if entry["id"] == end:
-            return
         start = f"({entry['id']}"

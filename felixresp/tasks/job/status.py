@@ -26,8 +26,8 @@ from felixresp.tasks.outbox.lookup import may_have_row
 if TYPE_CHECKING:
     from felixresp.tasks.task import Task
 
-# A job whose entry is unknown is searched for at most this often. The first period
-# begins at the enqueue, so that the polls of most jobs need no search.
+# A job whose entry is unknown is first searched for at this age, so that most polls
+# need no search. A search that could not tell is repeated after the same time.
 _SEARCH_EVERY_S = 10.0
 _SEARCH_AFTER_S = 1.0  # A wait for the result makes its first search by then.
 # A wait for the result reads the job's entry at most this often, since it may be large.
@@ -69,8 +69,9 @@ class StatusReader:
         self._task = task
         self._id = job_id
         self._locator = locator
-        self._streams: list[str] = []  # Those that were last read.
-        self._result: Record = {}  # What was stored then.
+        # The streams that were read last, and the result that was stored beside them.
+        self._streams: list[str] = []
+        self._result: Record = {}
 
         # The ID's time is by the producer's clock, which may be ahead.
         age_s = abs(time.time() - time_of(job_id) / 1000)

@@ -169,7 +169,7 @@ def test_an_evicted_backlog_is_read_once_for_all_names(driver):
     driver.chill(b"mail")
     driver.server.loaded.clear()
 
-    kept = queue.keys_after(DAY_MS)
+    queue.keys_after(DAY_MS)
     kept = queue.keys_after(RECHECK_MS)
 
     assert kept == {queue.name(f"job-{number}") for number in range(300, 600)}
