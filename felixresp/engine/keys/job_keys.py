@@ -141,7 +141,11 @@ class JobCheck:
             if _is_scheduled(stream, job.entry_id):
                 return True
             self._read_names(stream)
-        return value in entries and _can_run(stream, entries[value])
+            # A name that a copy has brought after its entry was read is not noted.
+            if stream.has_lacked_name and value not in entries:
+                entries[value] = self._search(stream, job.job_id)
+        entry_id = entries.get(value, 0)
+        return entry_id != 0 and _can_run(stream, entry_id)
 
     def _is_found_by_id(self, value: Value, stream: Stream, job_id: bytes) -> bool:
         """Look where the job was found last time, and search if it has left."""
@@ -175,11 +179,12 @@ class JobCheck:
         self.cost += _KEY_COST
         key = name_key(stream.key.decode("latin-1"), value_of(entry, b"task"), name)
         value = self._database.get(key.encode("latin-1"))
-        job = _job_of(self._database, value) if value is not None else None
-        if value is None or job is None or not job.is_ticket:
+        if value is None:
+            stream.has_lacked_name = stream.has_lacked_name or _can_run(stream, id_)
             return
         # The name may have been freed, and belong to another job now.
-        if job.job_id == value_of(entry, b"id"):
+        job = _job_of(self._database, value)
+        if job and job.is_ticket and job.job_id == value_of(entry, b"id"):
             self._database.job_entries[value] = id_
 
     def _search(self, stream: Stream, job_id: bytes) -> EntryID:

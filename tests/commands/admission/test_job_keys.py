@@ -189,3 +189,19 @@ def test_a_key_stays_while_the_store_fails(driver):
 
     assert driver.show("KEYS *steps") == ["{mail}:result:gone:steps"]
     assert queue.keys_after(RECHECK_MS) == set()
+
+
+def test_a_name_that_is_copied_after_its_entry_was_read(driver, queue):
+    for job_id in "early", "late":
+        queue.add(job_id, 1)
+    driver.pass_time(1)
+    late = queue.name("late")
+    value = driver.show(f"GETDEL {late}")
+    assert queue.keys_after(DAY_MS) == {queue.name("early")}
+
+    driver.script(f"SET {late} '{value}' PX 1000")
+
+    assert late in queue.keys_after(DAY_MS)
+    for _ in range(2):
+        driver.script(f"XACK {queue.key} workers {queue.poll()}")
+    assert queue.keys_after(RECHECK_MS) == set()
