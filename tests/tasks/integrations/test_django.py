@@ -228,6 +228,24 @@ def test_the_last_failure_is_a_dead_letter_that_can_be_redriven(app, worker, sen
     assert (result.return_value, statuses) == (4, ["RUNNING"] * 4)
 
 
+def test_a_dead_letter_outlasts_its_record(app, client, worker, monkeypatch):
+    monkeypatch.setattr("felixresp.tasks.job.status._SEARCH_EVERY_S", 0)
+    job_id = flaky.enqueue(3).id
+    worker.run_until_empty()
+    assert client.delete(*client.keys(f"*{job_id}*")) == 2
+
+    result = flaky.get_result(job_id)
+    assert (result.status, result.args, len(result.errors)) == ("FAILED", [3], 1)
+    assert "Traceback" in result.errors[0].traceback
+
+    app.server.call("XDLQ", "REDRIVE", "default", "workers", "ALL")
+    assert flaky.get_result(job_id).status == "READY"
+    ((entry_id, *_),) = app.server.call("XPOLL", "default", "workers", "w")
+    app.server.call("XACK", "default", "workers", entry_id)
+    with pytest.raises(exceptions.TaskResultDoesNotExist):
+        flaky.get_result(job_id)
+
+
 def test_a_job_that_a_raw_command_has_deleted_keeps_its_record(app, monkeypatch):
     monkeypatch.setattr("felixresp.tasks.job.status._SEARCH_EVERY_S", 0)
     result = add.enqueue(1)
