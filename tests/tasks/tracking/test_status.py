@@ -12,7 +12,7 @@ import pytest
 from felixresp.job_format import job_id_at, result_key
 from felixresp.tasks import JobFailed, ResultExpired
 from felixresp.tasks.job import status
-from tests.support.waiting import WAIT_S
+from tests.support.waiting import WAIT_S, until
 
 HOUR = timedelta(hours=1)
 
@@ -135,14 +135,16 @@ def test_a_refresh_finds_a_job_that_was_unknown(app, client, echo, worker):
 
 @pytest.mark.parametrize("ends_at", range(1, 9))
 def test_a_job_that_ends_during_a_refresh_is_not_gone(
-    app, echo, task, worker, monkeypatch, ends_at
+    client, echo, task, worker, monkeypatch, ends_at
 ):
+    app = task.app
     job, send, sent = enqueue_old(task), app.server.send, []
 
     def interfere(commands, *more):
         sent.append(commands)
         if len(sent) == ends_at:
             worker.run_until_empty()
+            until(lambda: not any(map(client.xlen, task.queue.streams)))
         return send(commands, *more)
 
     monkeypatch.setattr(app.server, "send", interfere)
