@@ -35,7 +35,13 @@ NAMES = {
 }
 # Methods and properties that lack an underscore because other modules use them.
 INTERNAL = {
-    "App": {"find_task", "queue", "relay_commands", "result_commands"},
+    "App": {
+        "check_arguments",
+        "find_task",
+        "queue",
+        "relay_commands",
+        "result_commands",
+    },
     "Task": {"gives_up", "is_async", "queue"},
     "Message": {"due_time", "fields", "read"},
     "Options": {"read"},

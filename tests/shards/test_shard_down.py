@@ -116,7 +116,7 @@ CALLS = {
 LOCAL_CALLS = {
     *("close", "task", "cron", "configure_queue", "queue", "find_task", "using"),
     *("around_enqueue", "around_run", "on_failure", "on_start", "on_stop", "prepare"),
-    *("result_commands", "relay_commands", "gives_up", "key"),
+    *("check_arguments", "result_commands", "relay_commands", "gives_up", "key"),
 }
 
 

@@ -9,6 +9,7 @@ import pytest
 from redis import ResponseError
 
 from felixresp.tasks import App, current_job
+from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.testing import InlineWorker
 from tests.docs.support.pages import Page
 from tests.support.replies import as_dict
@@ -65,12 +66,13 @@ def test_the_new_code_runs_an_old_job(old, version, heading, result):
     assert new.app.tasks["shop.send"].get_result(job.id).result(0) == result
 
 
-def test_a_new_argument_is_a_dead_letter_on_an_old_worker(old, version):
+def test_a_new_argument_is_left_to_a_new_worker(old, version):
     new = version("Add or remove a parameter")
     new.send.enqueue("ann")
     new.send.enqueue("ann", language="de")
 
-    assert work(old) == ["done", "dead"]
+    with pytest.raises(UnknownTask, match="language"):
+        work(old)
 
 
 def test_a_suspended_job_runs_only_the_new_step(old, version, capsys):

@@ -23,6 +23,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from felixresp.client.round_trips import fields_of
 from felixresp.job_format import result_key
 from felixresp.tasks import App, JobFailed, SerializationError
+from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.testing import InlineWorker
 from tests.docs.support.commands import lines, parse
 from tests.docs.support.pages import Page, local
@@ -408,7 +409,8 @@ def test_a_renamed_task_runs_old_jobs_whose_arguments_fit(shop):
         send_welcome.enqueue(to="bob", coupon="TEA")
     shop.read("Rename or change a task")
 
-    assert shop.outcomes() == ["done", "dead"]
+    with pytest.raises(UnknownTask, match="coupon"):
+        shop.outcomes()
     shop.smtp.send.assert_called_once_with("ann", template="welcome-en")
 
 

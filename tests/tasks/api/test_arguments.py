@@ -257,7 +257,7 @@ def test_any_client_can_enqueue_by_the_documented_fields(app, client, worker):
         ({"kwargs": "[]"}, "the field kwargs is not a JSON object"),
         ({"args": '["x"]'}, "the argument 'count' of add: Input should be"),
         ({"args": b'["\xff"]'}, "the argument 'count' of add"),
-        ({"args": "[1, 2]"}, "add: too many positional arguments"),
+        ({"args": "[]"}, "add: missing a required argument"),
         ({"args": "[1]", "unset": "[1]"}, "the field unset is not a JSON array of"),
         ({"task": ""}, "the entry has no field task"),
     ],

@@ -149,6 +149,46 @@ def test_a_test_fails_on_an_unknown_task(app, client, worker):
         worker.run_until_empty()
 
 
+@pytest.mark.parametrize(
+    ("args", "kwargs", "outcome"),
+    [
+        ('["ann"]', '{"language":"de"}', "postponed"),
+        ('["ann",1,"de"]', "{}", "postponed"),
+        ('["ann","de"]', '{"copies":2}', "postponed"),  # A parameter in the middle.
+        ("[]", '{"recipient":"ann"}', "postponed"),  # A renamed one.
+        ("[7]", '{"language":"de"}', "postponed"),
+        ("[]", '{"copies":2}', "dead"),
+        ("[7]", "{}", "dead"),
+    ],
+)
+def test_only_a_job_with_a_new_argument_waits(app, client, args, kwargs, outcome):
+    @app.task(name="send")
+    def send(to: str, copies: int = 1) -> None: ...
+
+    app.set_up("default")
+    client.xadd("default", {"task": "send", "args": args, "kwargs": kwargs})
+    ending = poll(app).refusal
+
+    kind = "UnknownTask" if outcome == "postponed" else "SerializationError"
+    assert ending.outcome == outcome
+    assert ending.settlement.reason.startswith(f"{kind}: ".encode())
+
+
+def test_a_new_worker_runs_a_job_with_a_new_argument_as_attempt_1(app, client):
+    app.task(name="send", max_attempts=1)(lambda: None)
+    app.set_up("default")
+    client.xadd("default", {"task": "send", "kwargs": '{"language":"de"}'})
+    run = poll(app)
+    settle(run, run.refusal)
+
+    del app.tasks["send"]
+    app.task(name="send", max_attempts=1)(lambda language: language)
+
+    again = until(lambda: poll(app))
+    assert "'language'" in again.delivery.last_reason
+    assert (again.delivery.attempt, again.call().outcome) == (1, "done")
+
+
 def test_a_job_that_kills_its_workers_ends_as_a_dead_letter(app, worker):
     app.task(max_attempts=1)(fail).enqueue()
     receipt = poll(app).delivery.receipt

@@ -414,6 +414,18 @@ def test_nothing_but_a_task_is_run(client, worker, path):
     assert statuses == []
 
 
+@pytest.mark.parametrize(
+    ("task", "args", "kwargs"), [(add, [1, 2], {"c": 3}), (flaky, [1, 2], {})]
+)
+def test_a_job_with_a_new_argument_waits_for_a_new_worker(worker, task, args, kwargs):
+    result = task.enqueue(*args, **kwargs)
+
+    with pytest.raises(UnknownTask, match="for the job's arguments"):
+        worker.run_until_empty()
+    result.refresh()
+    assert (result.status, result.attempts) == ("READY", 0)
+
+
 @pytest.mark.usefixtures("app")
 def test_an_unknown_id_is_djangos_error():
     with pytest.raises(exceptions.TaskResultDoesNotExist):
