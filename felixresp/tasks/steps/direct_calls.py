@@ -1,32 +1,65 @@
 """Give a task that is called directly in a job's thread pool a context of its own.
 
-Otherwise the calls of ``pool.map(charge, orders)`` would share one idempotency key, and
-the names of their steps would collide.
+Otherwise the calls of ``pool.map(charge, orders)`` would share one idempotency key.
 """
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Iterator
+import json
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from felixresp.tasks.message import TaskContext, pool_job, running_job
-from felixresp.tasks.steps.concurrency import current_step
+from pydantic_core import to_jsonable_python
+
+from felixresp.tasks.codec.values import parts_of
+from felixresp.tasks.message import TaskContext, derived_job_id, pool_job, running_job
+from felixresp.tasks.steps.concurrency import current_step, pool_call_position
 from felixresp.tasks.steps.direct import PoolSteps
 
 
-def call_directly(function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+def call_directly(
+    task: str, function: Callable[..., Any], args: Any, kwargs: Any
+) -> Any:
     submitter = pool_job.get(None)
     # A thread that was given the job's context, as by ``to_thread``, has a running job.
     if submitter is None or running_job.get(None) or current_step.get():
         return function(*args, **kwargs)
 
-    steps = PoolSteps(has_received_secret=submitter._steps.has_received_secret)
-    own = TaskContext(shutdown=submitter.shutdown, _steps=steps)
+    own = TaskContext(
+        _call_id(submitter, task, args, kwargs),
+        shutdown=submitter.shutdown,
+        _steps=PoolSteps(submitter._steps),
+    )
     with _entered(own):
         value = function(*args, **kwargs)
     return _await_in(own, value) if inspect.iscoroutine(value) else value
+
+
+def _call_id(job: TaskContext, task: str, args: Any, kwargs: Any) -> str:
+    """Return the ID that this call gets in every run of the job.
+
+    It follows from the arguments, since threads begin in any order and a retry may
+    submit fewer calls. Equal calls are interchangeable, so they are counted.
+    """
+    try:
+        call = _as_data([args, kwargs])
+    except Exception:  # An argument has no JSON form, as an ORM's row.
+        call = pool_call_position()
+    first_id = derived_job_id(job.id, [job.id, task, call])
+    return derived_job_id(job.id, [first_id, job._next_number(first_id)])
+
+
+def _as_data(value: object) -> object:
+    """Return JSON data that is the same in every process, or raise."""
+    if isinstance(value, Iterator):
+        msg = "an iterator can be read only once"
+        raise TypeError(msg)
+    if (parts := parts_of(value)) is None:
+        return to_jsonable_python(value, bytes_mode="base64")
+    pairs = [[_as_data(key), _as_data(part)] for key, part in parts]
+    return sorted(pairs, key=json.dumps) if isinstance(value, Mapping) else pairs
 
 
 async def _await_in(context: TaskContext, work: Awaitable[Any]) -> Any:

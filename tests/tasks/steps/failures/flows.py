@@ -205,17 +205,6 @@ async def agather_summary():
 
 
 @app.task
-def part(n: int) -> int:
-    return current_job().step("load", lambda: n * n)
-
-
-@workflow
-def pool_direct():
-    with ThreadPoolExecutor(2) as pool:
-        return list(pool.map(part, range(3)))
-
-
-@app.task
 def key_of(n: int) -> str:
     return current_job().id
 

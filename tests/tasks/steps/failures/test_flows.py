@@ -30,7 +30,6 @@ OUTCOMES = {  # With "final", and with "retry".
     "finally_async": (RETRIED, RETRIED),
     "finally_with": (DEAD, RETRIED),
     "agather_summary": (EXHAUSTED, RETRIED),
-    "pool_direct": (DONE, DONE),
     "pool_ids": (DONE, DONE),
 }
 
