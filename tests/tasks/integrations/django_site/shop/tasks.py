@@ -1,4 +1,5 @@
 import time
+from contextlib import suppress
 
 from asgiref.sync import sync_to_async
 from django.db import transaction
@@ -36,12 +37,32 @@ def fail():
     raise ValueError
 
 
+def add_order() -> None:
+    Order.objects.create()
+
+
+def add_order_quietly() -> None:
+    with suppress(Exception):
+        add_order()
+
+
+def add_order_later() -> None:
+    transaction.on_commit(add_order)
+
+
 @app.task(name="steps", max_attempts=1)
 def steps():
-    current_job().step("outside", transaction.atomic(Order.objects.count))
+    current_job().step("outside", transaction.atomic(add_order))
     with transaction.atomic():
-        current_job().step("inside", Order.objects.count)
-        current_job().step("again", Order.objects.count)
+        current_job().step("read", transaction.atomic(Order.objects.count))
+        current_job().step("call", abs, 1)
+        add_order()  # This is no step, so a retry repeats it.
+
+
+@app.task(name="write_in_atomic")
+def write_in_atomic(function: str):
+    with transaction.atomic():
+        current_job().step("write", globals()[function])
 
 
 @app.on_failure
