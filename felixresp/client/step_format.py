@@ -18,6 +18,11 @@ KEEP_MS = 30 * 86_400_000
 SENT_BATCH = 100  # The children in each field ``sent:NAME:AT``.
 SIGNALS_MAX = 100  # The different values of one signal that a job holds.
 
+# A redrive sets this field to let a job run that its worker would refuse.
+OVERRIDE = "override"
+RUN_ORPHAN = "orphan"
+IGNORE_UNDO = "undo"  # This includes RUN_ORPHAN.
+
 
 def steps_key(stream: str, job_id: str) -> str:
     return f"{result_key(stream, job_id)}:steps"

@@ -16,7 +16,9 @@ from felixresp.cli.jobs.filters import (
 )
 from felixresp.cli.jobs.lookup import named_job
 from felixresp.cli.jobs.redriving import (
+    NO_REDRIVE_FLAGS,
     add_redrive_flags,
+    flag_for_steps,
 )
 from felixresp.client.errors import FatalError
 from felixresp.tools.queries.bulk.action import STATES_OF
@@ -74,9 +76,7 @@ def add_parsers(commands: Subparsers) -> None:
                 " unfinished jobs or dead letters",
             )
 
-        command.set_defaults(
-            act=_run, change=change, from_start=False, include_orphans=False
-        )
+        command.set_defaults(act=_run, change=change, **NO_REDRIVE_FLAGS)
 
 
 def _run(server: Client, args: Namespace) -> int:
@@ -94,9 +94,9 @@ def _run(server: Client, args: Namespace) -> int:
         msg = "--kill takes one job's ID: filters never select running jobs"
         raise FatalError(msg)
 
-    if args.from_start:
+    if flag := flag_for_steps(args):
         if args.state not in (None, "dead"):
-            msg = "--from-start takes only dead letters: use jobs dead-letter first"
+            msg = f"{flag} takes only dead letters: use jobs dead-letter first"
             raise FatalError(msg)
         args.state = "dead"
 

@@ -9,10 +9,7 @@ from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.jobs.change_many import change_selection
 from felixresp.cli.jobs.killing import kill_hints, wait_for_kill
 from felixresp.cli.jobs.listing import job_table
-from felixresp.cli.jobs.redriving import (
-    read_restart,
-    warn_of_orphans,
-)
+from felixresp.cli.jobs.redriving import read_override, read_restart, refuse_orphan
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
@@ -41,11 +38,12 @@ def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> 
 
     change = JobChange(args.change, job, queue.group)
     change.restart = read_restart(args, queue.group)
+    change.override = read_override(args)
+    if job.state == "dead":
+        refuse_orphan(server, queue.group, job, args)
     if not args.json and (args.dry_run or not args.yes):
         print(*job_table(Terminal(), [job], queue.now), sep="\n")
         print(redrives.FROM_START if change.restart else effect(args.change, job))
-    if job.state == "dead":
-        warn_of_orphans(server, queue.group, [(job.key, job.id)])
 
     if args.dry_run:
         return 0

@@ -11,6 +11,9 @@ FROM_START = (
     "All steps, signals and results are forgotten, and all children are cancelled or"
     " discarded. Every step runs again, also those that have succeeded."
 )
+IGNORING_UNDO = (
+    "Workflows continue with their finished steps, even if one of those was an undo."
+)
 _WHY = (
     "whose parent has caught the failure or is gone. A retry could repeat what the"
     " parent has undone."
@@ -23,7 +26,8 @@ def left_out(orphans: Orphans, advice: str = "") -> list[str]:
     """Say how many orphans were left out, and if some jobs could not be checked."""
     lines = []
     if orphans.count:
-        lines.append(f"Left out: {_children(orphans)} {_WHY} {advice}".rstrip())
+        children = counted(orphans.count, "child", "children")
+        lines.append(f"Left out: {children} {_WHY} {advice}".rstrip())
     if orphans.doubt:
         lines.append(
             "That counts children whose parent this user may not check: repeat this as"
@@ -38,12 +42,6 @@ def left_out(orphans: Orphans, advice: str = "") -> list[str]:
     return lines
 
 
-def included(orphans: Orphans) -> list[str]:
-    """Warn of orphans that were named by their IDs."""
-    verb = "may include" if orphans.doubt else "includes"
-    return [f"This {verb} {_children(orphans)} {_WHY}"] if orphans.count else []
-
-
 def not_restarted(restart: Restart | None) -> list[str]:
     if not (restart and restart.busy):
         return []
@@ -52,7 +50,3 @@ def not_restarted(restart: Restart | None) -> list[str]:
         " cancelled, but their code is running. Repeat this when it has ended."
     )
     return [text]
-
-
-def _children(orphans: Orphans) -> str:
-    return counted(orphans.count, "child", "children")

@@ -17,7 +17,8 @@ from felixresp.client.waking import wake_parents
 from felixresp.job_format import GROUP
 from felixresp.tools.queries.ending import Ended, Ending
 from felixresp.tools.queries.jobs import Job, first_values
-from felixresp.tools.queries.queues.restart import Restart, redrive
+from felixresp.tools.queries.queues.redriving import redrive
+from felixresp.tools.queries.queues.restart import Restart
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 # The states in which each change applies.
@@ -44,6 +45,7 @@ class JobChange:
         self.id = b""  # Set once the job is changed. A scheduled job gets a new one.
         self.ending = Ending()
         self.restart: Restart | None = None  # To retry a dead letter from the start.
+        self.override = ""  # To run a dead letter that its worker would refuse.
         # Children that were running when they were cancelled with the job.
         self.running_children: list[Place] = []
         # Jobs whose workers were asked to end their code.
@@ -74,9 +76,10 @@ class JobChange:
         self.id = as_bytes(new_id or "")
 
     def _redrive(self) -> RoundTrips[None]:
+        key, ids = self.job.key, [self.job.id]
         if self.restart:
-            yield from self.restart.prepare(self.job.key, [self.job.id])
-        if (yield from redrive(self.job.key, self.group, [self.job.id], self.restart)):
+            yield from self.restart.prepare(key, ids)
+        if (yield from redrive(key, self.group, ids, self.restart, self.override)):
             self.id = self.job.id
 
     def _cancel(self) -> RoundTrips[None]:

@@ -12,7 +12,7 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes, urlencode
 
 _PLAIN = ":/@,"  # Left unescaped, like letters, digits and "_.-".
 
-Value = bytes | str | int
+Value = bytes | str | int | list[bytes]
 
 
 def name_in_url(name: bytes) -> str:
@@ -27,10 +27,12 @@ def name_from_url(text: str) -> bytes:
 
 def in_url(values: Mapping[str, Value | None]) -> Sequence[tuple[str, str]]:
     """Return the pairs of a query or of hidden form fields. Bytes are encoded as names.
-    None and empty strings are omitted; an empty name is kept."""
+    None and empty strings are omitted; an empty name is kept. A list gives a pair for
+    each item."""
     return [
         (name, name_in_url(value) if isinstance(value, bytes) else str(value))
-        for name, value in values.items()
+        for name, given in values.items()
+        for value in (given if isinstance(given, list) else [given])
         if value is not None and value != ""
     ]
 

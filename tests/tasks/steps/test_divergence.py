@@ -37,7 +37,7 @@ def test_a_wait_counts_as_a_step(run, warned):
     async def flow(shop):
         try:
             shop.effect("charge")
-        except Declined:
+        except Declined:  # A sleep is no undo.
             await current_job().asleep("earlier", 0)
             raise
         await current_job().asleep("later", 60)

@@ -4,21 +4,21 @@ import json
 import re
 from contextlib import closing, suppress
 from itertools import count
+from threading import Event
 from unittest.mock import Mock
 
 import pytest
 
 from felixresp.cli.jobs import bulk
-from felixresp.client.errors import FatalError
 from felixresp.client.round_trips import run_trips
 from felixresp.client.step_format import Parent, steps_key
 from felixresp.tasks import App, ChildFailed, current_job
+from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.testing import InlineWorker
 from felixresp.tools.queries.bulk import dead_letters
 from felixresp.tools.queries.bulk.action import Action
 from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.jobs import Job
-from felixresp.tools.queries.queues.orphans import Orphans
 from felixresp.tools.queries.queues.restart import Restart
 from tests.docs.support.rules import printed
 from tests.tools.jobs.test_steps import page_of, sign_in_as
@@ -187,18 +187,127 @@ def test_the_dashboard_leaves_orphans_out_unless_included(shop, reader, redis, s
     assert shop.recover() == sorted(WANTED + ORPHANS)
 
 
-@pytest.mark.parametrize("command", ["dead redrive", "jobs retry", "page"])
-def test_a_named_orphan_is_redriven_with_a_warning(shop, call, reader, command):
+@pytest.mark.parametrize("command", ["dead redrive", "jobs retry"])
+@pytest.mark.parametrize("flag", ["", "--from-start"])
+def test_a_named_orphan_needs_the_flag_too(shop, server, redis, call, command, flag):
     shop.place("caught")
-    if command == "page":
-        question = reader.get(f"/ask?do=redrive&key=pay&id={shop.charge_ids[0]}")
-        reader.send(question.forms["do"])
-        text = question.text
-    else:
-        text = call(f"{command} pay {shop.charge_ids[0]} --yes")
+    url = url_for(server, redis, " ".join(printed("ops").words))
+    line = f"{command} pay {shop.charge_ids[0]} {flag} --yes --url {url}"
 
-    assert "This includes 1 child whose parent" in text
+    assert re.search("Left out: 1 child .* --include-orphans", call(line, status=1))
+    assert shop.recover() == []
+
+    call(f"{line} --include-orphans")
     assert shop.recover() == ["caught"]
+
+
+def test_ticked_orphans_are_left_out_unless_included(shop, reader):
+    for name in "caught", "caught waits", "plain":
+        shop.place(name)
+    ticked = "".join(f"&id={id_}" for id_ in shop.charge_ids)
+
+    question = reader.get(f"/ask?do=redrive&key=pay{ticked}")
+    assert question.heading == "Retry 1 dead letter?"
+    reader.send(question.forms["do"])
+    assert shop.recover() == ["plain"]
+
+    shop.is_up = False
+    shop.place("caught but not ticked")
+    question = reader.get(f"/ask?do=redrive&key=pay{ticked.rpartition('&')[0]}")
+    reader.send(reader.get(question.links["Include the orphans…"]).forms["do"])
+    assert shop.recover() == ["caught", "caught waits", "plain"]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("outage")
+@pytest.mark.parametrize("queues", [["pay"], ["pay", "orders"], ["orders", "pay"]])
+def test_the_worker_returns_orphans_to_the_dead_letters(shop, redis, call, queues):
+    for queue in queues:
+        redis.execute_command(f"XDLQ REDRIVE {queue} workers ALL")
+
+    assert shop.recover() == WANTED
+    assert shop.dead("pay") == len(ORPHANS)
+    assert "JobOrphaned: the job's parent" in call("dead list pay")
+
+
+def test_an_orphans_child_stops_before_its_redriven_parent_has_run(shop, redis):
+    shop.place("caught nested")
+    redis.execute_command("XDLQ REDRIVE orders workers ALL")
+    redis.execute_command("XPOLL orders workers another-worker")
+    redis.execute_command("XDLQ REDRIVE pay workers ALL")
+
+    assert (shop.recover(), shop.dead("pay")) == ([], 1)
+
+
+def test_an_included_orphan_retries_its_own_children(shop, call):
+    shop.place("caught nested")
+    call("dead redrive orders --all --yes --include-orphans")
+
+    assert shop.recover() == ["caught nested"]
+
+
+@pytest.mark.parametrize(("name", "queue"), [("", "pay"), ("nested", "orders")])
+def test_the_flag_holds_for_one_redrive(shop, redis, call, name, queue):
+    shop.place(f"caught {name}")
+    call(f"dead redrive {queue} --all --yes --include-orphans")
+    shop.work()
+    assert len(shop.charge_ids) == 2
+
+    redis.execute_command(f"XDLQ REDRIVE {queue} workers ALL")
+    assert shop.recover() == []
+
+
+@pytest.mark.parametrize(
+    ("queues", "charged"), [(["pay"], []), (["pay", "orders"], ["plain"])]
+)
+def test_a_worker_stops_if_it_may_not_read_the_parent(
+    shop, server, redis, queues, charged
+):
+    shop.place("plain")
+    redis.execute_command("XDLQ REDRIVE pay workers ALL")
+    rules = " ".join(printed("task-worker").for_queues(*queues).words)
+
+    with closing((limited := Shop(url_for(server, redis, rules))).app):
+        limited.is_up = True
+        (entry,) = shop.app.server.call("XPOLL", "pay", "workers", "limited")
+        ending = Run(limited.app, Delivery.read("pay", "pay", entry), Event()).call()
+
+    assert limited.charged == charged
+    assert charged or b"may not read the job's parent" in ending.settlement.reason
+
+
+@pytest.mark.parametrize(
+    "line", ["dead redrive pay {}", "dead redrive pay --all", "jobs retry pay {}"]
+)
+def test_only_ignore_undo_continues_after_an_undo(shop, server, redis, call, line):
+    @shop.app.task(queue="pay", name="settle")
+    def settle() -> None:
+        job = current_job()
+        job.step("charge", effects.append, "charged")
+        try:
+            effects.remove("reported")
+        except ValueError:
+            job.step("report", effects.extend, ["reported"] * 9)
+            raise
+        job.step("ship", effects.append, "shipped")
+
+    @shop.app.task(queue="orders", name="parent")
+    def parent() -> None:
+        current_job().call("settle", settle.prepare())
+
+    effects = []
+    job = parent.enqueue()
+    child_id = shop.work()[0].id
+    url = url_for(server, redis, " ".join(printed("ops").words))
+
+    for flag in "", "--include-orphans", "--ignore-undo":
+        assert "shipped" not in effects
+        call(f"{line.format(child_id)} {flag} --yes --url {url}")
+        shop.work()
+
+    assert job.result(0) is None
+    assert (effects.count("charged"), effects.count("shipped")) == (1, 1)
+    assert redis.keys("*:steps*") == []
 
 
 @pytest.mark.parametrize("command", ["dead redrive", "jobs retry"])
@@ -238,13 +347,15 @@ def test_a_child_is_left_out_when_its_parents_steps_have_expired(shop, redis, ca
     assert shop.recover() == []
 
 
-def test_a_named_child_needs_no_answer_about_its_parent(shop, call, monkeypatch):
+def test_a_child_waits_for_an_answer_about_its_parent(shop, redis, monkeypatch):
     shop.place("plain")
-    silence = Mock(side_effect=FatalError("the server does not answer"))
-    monkeypatch.setattr(Orphans, "_read_parents", silence)
+    redis.execute_command("XDLQ REDRIVE pay workers ALL")
+    (entry,) = shop.app.server.call("XPOLL", "pay", "workers", "w")
+    monkeypatch.setattr(shop.app.server, "send", Mock(side_effect=OSError))
 
-    assert "cannot check" in call(f"dead redrive pay {shop.charge_ids[0]} --yes")
-    assert shop.recover() == ["plain"]
+    run = Run(shop.app, Delivery.read("pay", "pay", entry), Event())
+
+    assert (run.refusal.outcome, run.refusal.settlement.mode) == ("postponed", "SILENT")
 
 
 def test_a_field_parent_of_another_kind_makes_no_orphan(redis, call):

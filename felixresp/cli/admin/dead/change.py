@@ -33,9 +33,10 @@ from felixresp.cli.jobs.bulk import (
 )
 from felixresp.cli.jobs.filters import explain_no_match, refuse_empty_ids
 from felixresp.cli.jobs.redriving import (
+    NO_REDRIVE_FLAGS,
     add_redrive_flags,
+    read_override,
     read_restart,
-    warn_of_orphans,
 )
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
@@ -121,9 +122,7 @@ def add_parsers(commands: Subparsers) -> None:
 
         if change.name == "redrive":
             add_redrive_flags(command)
-        command.set_defaults(
-            act=_run, change=change.name, from_start=False, include_orphans=False
-        )
+        command.set_defaults(act=_run, change=change.name, **NO_REDRIVE_FLAGS)
 
 
 def _run(server: Client, args: Namespace) -> int:
@@ -135,11 +134,11 @@ def _run(server: Client, args: Namespace) -> int:
         msg = "select dead letters in one way: by IDs, by filters or with --all"
         raise FatalError(msg)
 
-    include_orphans = args.include_orphans or bool(args.id)
     selection = LetterSelection(
-        args.change, queue.group, filter_, include_orphans=include_orphans
+        args.change, queue.group, filter_, include_orphans=args.include_orphans
     )
-    action = Action(args.change, selection, read_restart(args, queue.group))
+    restart = read_restart(args, queue.group)
+    action = Action(args.change, selection, restart, read_override(args))
 
     reasons: Sequence[Reason] = ()
     skipped = 0
@@ -160,7 +159,9 @@ def _report(
     action: Action, reasons: Sequence[Reason], skipped: int, args: Namespace
 ) -> int:
     # A filter takes what it finds, but each job that the user has named must change.
-    is_named_job_unchanged = args.id and (skipped or action.gone)
+    is_named_job_unchanged = args.id and (
+        skipped or action.gone or action.selection.orphans.count
+    )
     has_succeeded = args.dry_run or (action.is_whole and not is_named_job_unchanged)
     if args.json:
         result = json_result(action, in_full=not has_succeeded)
@@ -233,9 +234,12 @@ def _select_named(
     """Return how many of the IDs are skipped, with a warning."""
     found, skipped = _named_letters(server, queue, args)
     letters = found[: _limit(args)]
-    selection.add_letters(letters)
-    if args.change == "redrive":
-        warn_of_orphans(server, queue.group, [(one.stream, one.id) for one in letters])
+    orphans = server.run(
+        selection.orphans.find([(one.stream, one.id) for one in letters])
+    )
+    selection.add_letters(
+        [one for one in letters if (one.stream, one.id) not in orphans]
+    )
     for one in letters:
         if not selection.can_take(one):
             warn(f"{printable(one.id)} {_DELETED}")
@@ -271,7 +275,8 @@ def _select_matches(
 
     selection.filter = selection.filter.before(latest[0].dead_at + 1)
     keys, options = queue.group_keys, selection.filter.options()
-    server.run(selection.select_matches(keys, by_id=args.from_start))
+    by_id = args.from_start or bool(read_override(args))
+    server.run(selection.select_matches(keys, by_id=by_id))
 
     reasons = server.run(
         count_letters(keys, queue.group, *options, by_pattern=not args.json)

@@ -11,7 +11,8 @@ from felixresp.client.waking import wake_parents
 from felixresp.tools.queries.bulk.dead_letters import xdlq
 from felixresp.tools.queries.bulk.survey import Batch, Selection
 from felixresp.tools.queries.ending import Ended, Ending
-from felixresp.tools.queries.queues.restart import Restart, redrive
+from felixresp.tools.queries.queues.redriving import redrive
+from felixresp.tools.queries.queues.restart import Restart
 
 STATES = "retrying", "scheduled"  # Every change applies to these.
 # XJOB CANCELMANY takes jobs in these states only if the request names the state.
@@ -39,11 +40,16 @@ class Action:
     """
 
     def __init__(
-        self, change: str, selection: Selection, restart: Restart | None = None
+        self,
+        change: str,
+        selection: Selection,
+        restart: Restart | None = None,
+        override: str = "",
     ) -> None:
         self.change = change
         self.selection = selection
         self.restart = restart
+        self.override = override  # It needs a selection by ID.
         # What a cancel would take from other groups: see OtherGroups.
         self.losses: Mapping[bytes, Mapping[str, int]] = {}
 
@@ -144,7 +150,9 @@ class Action:
         if self.change == "discard":
             (done,) = yield from ask(xdlq(self.change, key, selection.group, *wanted))
         else:
-            done = yield from redrive(key, selection.group, wanted, self.restart)
+            done = yield from redrive(
+                key, selection.group, wanted, self.restart, self.override
+            )
 
         self._count_reply(len(wanted) - (self.busy - busy_before), done)
         ids.clear()

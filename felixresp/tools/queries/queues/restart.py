@@ -16,17 +16,23 @@ from felixresp.client.cancelling import Place, cancel_children, read_jobs
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
-    ask,
     fields_of,
     in_transaction,
 )
-from felixresp.client.step_format import child_places, join_key, joins, keep, steps_key
+from felixresp.client.step_format import (
+    OVERRIDE,
+    child_places,
+    join_key,
+    joins,
+    keep,
+    steps_key,
+)
 from felixresp.job_format import GROUP, job_id_of, result_key
 from felixresp.tools.queries.text_replies import as_text
 
 _BATCH = 50  # Jobs in one transaction.
-# A task without steps never deletes the token. The server keeps it while the job waits.
-_TOKEN_MS = 60_000
+# A task without steps never deletes a note. The server keeps it while the job waits.
+_NOTE_MS = 60_000
 
 
 class _DeadJob(NamedTuple):
@@ -66,9 +72,17 @@ class _DeadJob(NamedTuple):
         yield "DEL", *hashes, result_key(self.stream, self.job_id)
         # The token gives the new run's children new IDs. It also tells the worker that
         # an old job has not lost its steps by accident.
-        yield "HSETNX", self.steps_key, "restart", token_hex(8)
-        yield "HSETNX", self.steps_key, "entry", self.entry_id
-        yield from keep(self.steps_key, _TOKEN_MS)
+        key = self.steps_key
+        yield from note_commands(key, self.entry_id, "restart", token_hex(8))
+        if override := self.steps.get(OVERRIDE):
+            yield "HSETNX", key, OVERRIDE, override
+
+
+def note_commands(key: str, entry_id: str, field: str, text: str) -> Iterator[Command]:
+    """Add a field to a job's steps, which may not exist yet."""
+    yield "HSETNX", key, field, text
+    yield "HSETNX", key, "entry", entry_id
+    yield from keep(key, _NOTE_MS)
 
 
 class Restart:
@@ -113,21 +127,6 @@ class Restart:
                 done += yield from _restart(jobs)
 
         return done
-
-
-def redrive(
-    key: bytes, group: bytes, ids: Sequence[bytes], restart: Restart | None
-) -> RoundTrips[int]:
-    """Redrive the dead letters among these entries, and return their number.
-
-    Except in a restart, a task's result, steps and parent are left to its next worker.
-    """
-    if not ids:
-        return 0
-    if restart:
-        return (yield from restart.redrive(key, ids))
-    (done,) = yield from ask(("XDLQ", "REDRIVE", key, group, *ids))
-    return int(done)
 
 
 def _read_dead(key: bytes, ids: Sequence[bytes]) -> RoundTrips[list[_DeadJob]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from felixresp.client.step_format import RUN_ORPHAN
 from felixresp.job_format import GROUP, queue_of
 from felixresp.text.escaping import printable
 from felixresp.tools.queries.bulk.action import Action
@@ -93,7 +94,7 @@ class ChangeForm:
         return list(dict(self.ids)) or self.queue.group_keys
 
     @property
-    def named_ids(self) -> Sequence[bytes]:
+    def named_ids(self) -> list[bytes]:
         """The IDs as a form has them: ``ID@KEY`` for that of a partition."""
         own_key = self.queue.key
         return [id_ if key == own_key else id_ + b"@" + key for key, id_ in self.ids]
@@ -117,21 +118,26 @@ class ChangeForm:
         """Select the dead letters. A search of the entries is too slow to repeat, so it
         keeps the count that its list has shown."""
         change, group = _CHANGES[self.do], self.queue.group
+        selection = LetterSelection(
+            change,
+            group,
+            Filter() if self.ids else self.filter,
+            include_orphans=self.include_orphans,
+        )
         if self.ids:
-            selection = LetterSelection(change, group, Filter(), include_orphans=True)
+            orphans = await server.run(selection.orphans.find(self.ids))
             for key, id_ in self.ids:
-                selection.add(key, "dead", [id_])
+                if (key, id_) not in orphans:
+                    selection.add(key, "dead", [id_])
         else:
-            selection = LetterSelection(
-                change, group, self.filter, include_orphans=self.include_orphans
-            )
+            by_id = self.from_start or self.include_orphans
             known = self.count if self.filter.reads_entries else 0
-            trips = selection.select_matches(
-                self.keys, by_id=self.from_start, known_count=known
-            )
+            trips = selection.select_matches(self.keys, by_id=by_id, known_count=known)
             await server.run(trips, _SEARCH_S)
 
-        return Action(change, selection, Restart() if self.from_start else None)
+        restart = Restart() if self.from_start else None
+        override = RUN_ORPHAN if self.include_orphans else ""
+        return Action(change, selection, restart, override)
 
 
 async def _place_of(

@@ -18,7 +18,6 @@ from felixresp.tools.queries.bulk.survey import Selection
 from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.queues.groups import describe_group
 from felixresp.tools.queries.queues.letter_lookup import letters_at
-from felixresp.tools.queries.queues.orphans import Orphans
 from felixresp.tools.web import bulk_change
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.dead_letters.change_form import ChangeForm
@@ -61,7 +60,8 @@ async def question(visit: Visit) -> Page | Redirect | Message:
 
     how = " from the start" if form.from_start else ""
     title = f"{bulk.question(action.change, selection)}{how}?"
-    with_orphans = Link("Include the orphans…", "ask", {**form.values(), "orphans": 1})
+    orphans_too = {**form.values(), "id": form.named_ids, "orphans": 1}
+    with_orphans = Link("Include the orphans…", "ask", orphans_too)
     has_trial = form.do == "redrive" and not form.ids and count > _TRIAL
     return Question(
         key=form.queue.key,
@@ -70,10 +70,7 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         title=title if count else "Only orphans match",
         rows=[
             *_rows(form, action, group, now),
-            *[
-                ("Orphans", line)
-                for line in await _orphan_notes(visit, form, selection)
-            ],
+            *[("Orphans", line) for line in _orphan_notes(form, selection)],
         ],
         route="do",
         hidden=[
@@ -122,14 +119,7 @@ def _rows(
     return rows
 
 
-async def _orphan_notes(
-    visit: Visit, form: ChangeForm, selection: Selection
-) -> list[str]:
-    if form.do == "redrive" and form.ids:
-        named = Orphans(selection.group)
-        with suppress(ReplyError, Unreachable):  # The parent's shard may be down.
-            await visit.session.server.run(named.find(form.ids))
-        return redrives.included(named)
+def _orphan_notes(form: ChangeForm, selection: Selection) -> list[str]:
     if form.include_orphans:
         return [redrives.ALL_INCLUDED]
     return redrives.left_out(selection.orphans)
@@ -137,7 +127,7 @@ async def _orphan_notes(
 
 def _equivalent_command(form: ChangeForm, selection: Selection) -> Command:
     """Return the command for the first stream; empty if none does the same."""
-    if form.from_start or selection.orphans.count:
+    if form.from_start or form.include_orphans or selection.orphans.count:
         return ()
     if form.ids:
         ids = [id_ for key, id_ in form.ids if key == form.keys[0]]

@@ -1,0 +1,263 @@
+"""No step follows an undo that the run has skipped."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+
+from felixresp.client.step_format import IGNORE_UNDO, OVERRIDE
+from felixresp.tasks import ChildFailed, Retry, current_job
+from tests.tasks.steps.shop import Declined
+
+
+@pytest.fixture(autouse=True)
+def _fail_between_steps(shop):
+    shop.failures.clear()
+    shop.failures["query"] = 1
+
+
+def saga(shop, undo=None, then=None):
+    shop.do("charge")
+    try:
+        shop.effect("query")
+        (then or shop.do)("ship")
+    except Exception:
+        (undo or shop.do)("refund")
+        raise
+
+
+def in_a_pool(function, *args):
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(function, *args).result()
+
+
+def swallowed(shop):
+    with suppress(Declined):
+        saga(shop)
+    raise Retry
+
+
+def retried_by_a_decorator(shop):
+    try:
+        saga(shop)
+    except Declined:
+        raise Retry from None
+
+
+def in_a_conditional_finally(shop):
+    shop.do("charge")
+    is_shipped = False
+    try:
+        shop.effect("query")
+        shop.do("ship")
+        is_shipped = True
+    finally:
+        if not is_shipped:
+            shop.do("refund")
+
+
+def within_a_handler_of_a_timeout(shop):
+    try:
+        current_job().wait_for("approved", bool, timeout=0)
+    except TimeoutError:
+        saga(shop)
+
+
+async def undone_by_asyncio_tasks(shop):
+    await shop.ado("charge")
+    try:
+        shop.effect("query")
+        await asyncio.gather(shop.ado("ship"))
+    except Declined:
+        await asyncio.gather(shop.ado("refund"))
+        raise
+
+
+@pytest.mark.parametrize(
+    "flow",
+    [
+        saga,
+        swallowed,
+        retried_by_a_decorator,
+        in_a_conditional_finally,
+        within_a_handler_of_a_timeout,
+        undone_by_asyncio_tasks,
+        lambda shop: saga(shop, undo=lambda name: in_a_pool(shop.do, name)),
+        lambda shop: saga(shop, then=lambda name: in_a_pool(shop.do, name)),
+        lambda shop: in_a_pool(saga, shop),
+        lambda shop: current_job().step("outer", saga, shop),
+    ],
+)
+def test_a_retry_stops_and_so_does_a_redrive(run, worker, queues, shop, flow):
+    assert run(flow) == ["retry", "dead"]
+    queues.redrive()
+    (attempt,) = worker.run_until_empty()
+
+    assert "'refund', which may be an undo, so the step 'ship'" in str(attempt.error)
+    assert shop.effects == ["charge", "refund", "query", "query"]
+
+
+def test_the_error_replaces_the_warning(run, caplog):
+    assert run(saga) == ["retry", "dead"]
+    assert "has not reached" not in caplog.text
+
+
+def test_an_undo_that_has_failed_may_have_had_its_effect(run, shop):
+    shop.failures["refund"] = 1
+
+    assert run(saga) == ["retry", "dead"]
+    assert "ship" not in shop.effects
+
+
+def test_an_undo_can_be_a_child(app, run, shop):
+    child = app.task(name="child")(shop.effect)
+
+    def call(name):
+        current_job().call(name, child.prepare(name))
+
+    assert run(lambda shop: saga(shop, undo=call, then=call)) == ["dead"]
+    assert shop.effects == ["charge", "refund", "query"]
+
+
+def reported(shop):
+    try:
+        shop.effect("query")
+    except Declined:
+        shop.do("report")
+        raise Retry(1, counts=False) from None
+
+
+def paused(shop):
+    try:
+        shop.effect("query")
+    except Declined:
+        current_job().sleep("back off", 60)
+
+
+def unlocked(shop):
+    try:
+        shop.effect("query")
+    finally:
+        shop.do("unlock")
+
+
+def reject(shop, item):
+    try:
+        int(item)
+    except ValueError:
+        shop.do(f"reject {item}")
+    else:
+        shop.do(f"send {item}")
+
+
+def in_every_run(shop):
+    reject(shop, "x")
+
+
+def in_a_finished_step(shop):
+    current_job().step("outer", reject, shop, "x")
+
+
+def in_a_later_branch(shop):
+    shop.failures.setdefault("send 1", 1)
+    with ThreadPoolExecutor(1) as pool:
+        futures = [pool.submit(reject, shop, item) for item in "1x"]
+    futures[0].result()
+
+
+def with_nested_steps(shop):
+    def undo():
+        current_job().step("middle", shop.do, "inner")
+
+    try:
+        int("x")
+    except ValueError:
+        current_job().step("undo", undo)
+        in_a_pool(current_job().step, "parallel undo", shop.do, "other")
+
+
+def with_undos_in_any_order(shop):
+    shop.failures.setdefault("release", 1)
+    try:
+        int("x")
+    except ValueError:
+        names = ["release", "refund"][:: -1 if current_job().attempt == 1 else 1]
+        for name in names:
+            in_a_pool(shop.do, name)
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        reported,
+        paused,
+        unlocked,
+        in_every_run,
+        in_a_finished_step,
+        in_a_later_branch,
+        with_nested_steps,
+        with_undos_in_any_order,
+    ],
+)
+def test_a_sound_workflow_goes_on(run, shop, start):
+    def flow(shop):
+        start(shop)
+        current_job().sleep("pause", 60)
+        shop.do("ship")
+
+    assert run(flow)[-1] == "done"
+    assert shop.effects[-1] == "ship"
+
+
+def test_a_task_that_retries_its_steps_may_report_their_failures(run, shop):
+    shop.failures.update(query=-1, ship=1)
+
+    assert run(saga, failed_steps="retry") == ["retry", "done"]
+
+
+@pytest.mark.parametrize("cause", ["timeout", "wrapped timeout", "child"])
+def test_a_deploy_may_remove_the_handler_of_a_replayed_error(app, run, shop, cause):
+    child = app.task(name="child", max_attempts=1)(lambda: 1 / 0)
+
+    def fail():
+        if cause == "child":
+            current_job().call("child", child.prepare())
+        try:
+            current_job().wait_for("approved", bool, timeout=0)
+        except TimeoutError:
+            if cause == "timeout":
+                raise
+            raise Declined from None
+
+    def flow(shop):
+        try:
+            fail()
+        except TimeoutError, Declined, ChildFailed:
+            if "remind" not in shop.effects:  # The first release of the task.
+                shop.do("remind")
+        current_job().sleep("pause", 60)
+        shop.do("ship")
+
+    assert (run(flow), shop.effects) == (["done"], ["remind", "ship"])
+
+
+def test_an_override_excuses_only_the_undos_before_it(run, worker, queues, shop):
+    def flow(shop):
+        saga(shop)
+        try:
+            shop.effect("check")
+            shop.do("deliver")
+        except Declined:
+            shop.do("recall")
+            raise
+
+    shop.failures["check"] = 1
+    run(flow)
+    queues.call("HSET", *queues.step_keys(), OVERRIDE, IGNORE_UNDO)
+    queues.redrive()
+    first, second = worker.run_until_empty()
+
+    assert isinstance(first.error, Declined)
+    assert "'recall', which may be an undo" in str(second.error)
+    assert shop.effects.count("ship") == 1
