@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 from celery import Celery
+from celery.contrib.testing.worker import TestWorkController
 from kombu.transport.redis import Channel
 
 from felixresp.celery import configure
@@ -18,6 +19,8 @@ from felixresp.celery.worker import prepare_worker
 from tests.celery.shop import sum_up
 from tests.support.extras import advice_for
 from tests.support.repository import ROOT
+
+EARLY = {"task_acks_late": False}
 
 
 def flags(app, **options):
@@ -76,17 +79,58 @@ def test_configure_refuses_to_come_too_late():
         configure(app)
 
 
+def application(shop, settings, namespace=None, **task_options):
+    app = shop.enter_context(Celery(broker=shop.url, set_as_current=False))
+    app.config_from_object(SimpleNamespace(**settings), namespace=namespace)
+    app.task(sum_up, name="task", shared=False, **task_options)
+    return app
+
+
+@pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.parametrize(
-    ("scheme", "is_configured", "warns"),
-    [("felixresp", False, True), ("felixresp", True, False), ("redis", False, False)],
+    ("name", "namespace"),
+    [
+        ("task_acks_late", None),
+        ("CELERY_ACKS_LATE", None),
+        ("CELERY_TASK_ACKS_LATE", "CELERY"),
+        ("SHOP_TASK_ACKS_LATE", "SHOP"),
+        ("shop_task_acks_late", "shop"),
+    ],
 )
-def test_a_worker_warns_of_early_acks(shop, caplog, scheme, is_configured, warns):
-    url = shop.url.replace("felixresp", scheme)
-    app = shop.variant(broker_url=url, configure=is_configured)
+def test_a_worker_starts_after_any_choice_of_acks(
+    shop, caplog, name, namespace, is_late
+):
+    app = application(shop, {name: is_late}, namespace, acks_late=False)
 
     prepare_worker(SimpleNamespace(app=app))
 
-    assert ("call felixresp.celery.configure(app)" in caplog.text) == warns
+    assert app.conf.task_acks_late is is_late
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize("choose", [configure, lambda app: app.conf.update(EARLY)])
+def test_a_worker_starts_after_a_choice_in_code(shop, choose):
+    app = application(shop, {}, acks_late=False)
+    choose(app)
+
+    prepare_worker(SimpleNamespace(app=app))
+
+
+def test_no_choice_is_needed_if_each_task_acks_late_or_on_another_broker(shop):
+    on_redis = application(shop, {})
+    on_redis.conf.broker_url = shop.url.replace("felixresp", "redis")
+
+    for app in on_redis, application(shop, {}, acks_late=True):
+        prepare_worker(SimpleNamespace(app=app))
+
+
+# Without a namespace, Celery ignores the second name.
+@pytest.mark.parametrize("settings", [{}, {"CELERY_TASK_ACKS_LATE": True}])
+def test_a_worker_refuses_to_start_without_a_choice_of_acks(shop, settings):
+    app = application(shop, settings)
+
+    with pytest.raises(SystemExit, match=r"such as task: call felixresp\.celery\.conf"):
+        TestWorkController(app=app, pool="solo")
 
 
 def test_a_worker_warns_of_a_password_that_ends_in_a_newline(shop, caplog):

@@ -33,7 +33,7 @@ def test_a_task_is_held_until_its_worker_is_killed(shop, pool):
     assert [job["attempts"] for job in shop.jobs("RUNNING")] == [1, 1]
 
     first.kill()
-    second = shop.worker(*flags)
+    shop.worker(*flags)
     until(lambda: shop.starts("running") == 2)
     shop.release("running")
     shop.send("read", "missing")
@@ -43,7 +43,6 @@ def test_a_task_is_held_until_its_worker_is_killed(shop, pool):
 
     assert " ".join(shop.starts()) == "long running running prefetched missing later"
     assert "in read\n" in shop.dead_letters()[0]["reason"]
-    assert "acknowledged before they run" not in second.log
 
 
 def test_threads_do_not_idle_at_the_prefetch_limit_also_after_a_reconnect(shop):
@@ -74,15 +73,25 @@ def test_gevent_neither_keeps_a_task_that_exits_nor_acks_one_that_it_kills(shop)
     assert (shop.group()["backlog"], shop.dead_letters()) == (1, [letter])
 
 
-def test_without_configure_the_worker_warns_and_without_prefetch_it_takes_one(shop):
+def test_without_a_choice_of_acks_the_worker_exits_and_takes_no_task(shop):
+    shop.send("note", "kept")
+
+    worker = shop.worker(*ALONE, configure=False)
+
+    assert worker.process.wait(WAIT_S) == 1
+    assert "call felixresp.celery.configure(app)" in worker.log.splitlines()[-1]
+    assert shop.group()["lag"] == 1
+
+
+def test_with_early_acks_and_without_prefetch_the_worker_takes_one(shop):
     for name in "ab":
         shop.send("hold", name)
 
-    worker = shop.worker(*ALONE, configure=False, worker_disable_prefetch=True)
+    settings = {"task_acks_late": False, "worker_disable_prefetch": True}
+    shop.worker(*ALONE, configure=False, **settings)
 
     until(lambda: shop.starts("a") and shop.group()["claimed"] == 0)
     assert shop.group()["lag"] == 1
-    assert "call felixresp.celery.configure(app)" in worker.log
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
