@@ -70,6 +70,15 @@ def count(counts, as_set=False):
     return set(counts) if as_set else {len(counts): counts}
 
 
+@tasks.task
+def unstorable(kind):
+    cycle, nested = [], []
+    cycle.append(cycle)
+    for _ in range(300):
+        nested = [nested]
+    return {"surrogate": "\ud83d", "cycle": cycle, "nested": nested}[kind]
+
+
 @tasks.task(takes_context=True)
 def tick(context):
     return context.task_result.task.queue_name

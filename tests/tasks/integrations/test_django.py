@@ -24,6 +24,7 @@ from felixresp.tasks import (
     ChildFailed,
     JobCancelled,
     QueueFull,
+    SerializationError,
     TaskTimeout,
     current_job,
 )
@@ -31,6 +32,7 @@ from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.job.locator import scheduled_jobs
 from felixresp.tasks.sentry import instrument
+from felixresp.tasks.worker.claims.batch import Claim
 from tests.docs.support.rules import Rule, signed_in
 from tests.support.waiting import until
 from tests.tasks.runs import settle
@@ -52,6 +54,7 @@ from .django_project import (
     tasks,
     tick,
     told_to_wait,
+    unstorable,
 )
 
 
@@ -271,6 +274,38 @@ def test_a_result_that_is_no_json_fails_without_a_second_run(worker):
     result.refresh()
     assert result.status == "FAILED"
     assert "must return plain JSON" in result.errors[0].traceback
+
+
+@pytest.mark.parametrize("kind", ["surrogate", "cycle", "nested"])
+def test_a_result_that_cannot_be_stored_has_its_error(worker, sent, kind):
+    result = unstorable.enqueue(kind)
+
+    assert [attempt.outcome for attempt in worker.run_until_empty()] == ["dead"]
+    result.refresh()
+    (error,) = result.errors
+    assert issubclass(error.exception_class, SerializationError)
+    assert (result.status, sent[-1]) == ("FAILED", ("task_finished", "FAILED"))
+
+
+@pytest.mark.parametrize("failures", [0, 1])
+def test_a_result_that_is_too_large_for_the_server_has_its_error(app, failures):
+    result = flaky.enqueue(failures)
+    for _ in range(failures + 1):
+        (entry,) = app.server.call("XPOLL", "default", "workers", "w", "BLOCK", 20_000)
+        run = Run(app, Delivery.read("default", "default", entry), Event())
+        ending = run.call()
+        if ending.outcome == "retry":
+            ending.settlement.delay_s = 0
+        else:
+            claim = Claim(run.delivery, run.delivery)
+            claim.settlement = ending.settlement
+            claim.give_up_result()
+            ending.settlement = claim.settlement
+        settle(run, ending)
+    result.refresh()
+
+    classes = [error.exception_class for error in result.errors]
+    assert classes == [*[KeyError] * failures, SerializationError]
 
 
 @pytest.mark.usefixtures("app")
