@@ -45,7 +45,6 @@ INTERNAL = {
     "Task": {"gives_up", "is_async", "queue"},
     "Message": {"due_time", "fields", "read"},
     "Options": {"read"},
-    "FelixrespBroker": {"is_retried"},
 }
 
 

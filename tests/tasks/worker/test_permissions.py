@@ -173,6 +173,8 @@ def named_in_the_library(known):
             words = [str(getattr(part, "value", "")) for part in parts[:2]]
             if (file.name, words) == ("testing.py", ["INFO", "server"]):
                 continue  # The test worker does without it if it is denied.
+            if (file.name, words[:1]) == ("consumer.py", ["XEXPLAIN"]):
+                continue  # Only felixresp.worker sends it.
             if words and words[0].isupper():
                 both = "|".join(words).lower()
                 yield from {both if both in known else words[0].lower()} & known
