@@ -316,3 +316,18 @@ def pooled() -> None:
 def report(token: SecretStr, at: datetime) -> None:
     """Waits with the key "True", a `unique` value, a secret and a time with a zone."""
     note(f"report {token.get_secret_value()} {at.isoformat()}")
+
+
+# --- Since 0.11.0.
+
+
+@app.task
+def refunded() -> None:
+    """Suspended after an undo that a later run skips, so it must stop."""
+    job = current_job()
+    try:
+        charge("refunded")
+    except Declined:
+        job.step("refund", note, "refunded refunds")
+        job.wait_for("go", bool, timeout=YEAR)
+    job.step("ship", note, "refunded ships")

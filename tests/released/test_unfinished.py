@@ -40,6 +40,7 @@ BEGUN = {
     "0.8.0": ["limited waits in 1"],
     "0.9.0": ["hook 1 of bob"],
     "0.10.0": ["pooled pays"],
+    "0.11.0": ["refunded charges", "refunded refunds"],
 }
 FINISHED = {
     "0.4.0": ["approved by ann", "celery waited", "mail to bob", "total 30"],
@@ -55,15 +56,18 @@ FINISHED = {
     "0.8.0": ["limited ends in 1", "label 7", "starter ends with label-7"],
     "0.9.0": ["hook 2 of bob", "hook 1 of ann", "hook 2 of ann"],
     "0.10.0": ["aliased ends", "pooled ends", "report s3 2027-07-01T09:00:00+02:00"],
+    "0.11.0": ["refunded charges"],
 }
 SUSPENDED = (
     *("saga", "parallel", "parent", "joined"),
     *("patient", "again", "detour", "order", "starter", "aliased", "pooled"),
+    "refunded",
 )
 STATUSES = {
     **dict.fromkeys((*SUSPENDED, "advised", "limited", "hook", "report"), "SUCCESSFUL"),
     "hang": "CANCELLED",
     "code": "FAILED",
+    "refunded": "FAILED",
 }
 
 

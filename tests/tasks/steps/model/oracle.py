@@ -79,6 +79,10 @@ class _Oracle:
                 self._succeeded.discard(event.last_step)
             case Cancelled():
                 self._cancel = event
+            case Failed(error="JobOrphaned") if not self._cancel:
+                # A redriven child was killed after its report. Its parent has ended.
+                child = self._plain.jobs[event.job]
+                assert child.result is not None, "a child that is needed is refused"
             case Failed() if not self._cancel:
                 self._failed(event)
             case Idle():
