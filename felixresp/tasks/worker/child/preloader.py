@@ -90,11 +90,11 @@ class _Preloaded:
 
     def _check_leftovers(self) -> None:
         self._connections.refuse()
+        databases.refuse_sqlite()
         concurrency.refuse_process_pools()
         check_early_patch(self.app)
 
         concurrency.warn_of_threads()
-        databases.warn_of_sqlite()
         files.warn_of_shared_positions()
         self._generators.warn_of_others()
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import gzip
 import os
+import re
 import signal
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -337,21 +339,19 @@ def test_each_fork_gets_its_own_connection_from_sqlalchemy(preload, postgres):
 
 
 @slow
-@pytest.mark.parametrize(
-    ("url", "pool", "table"),
-    [
-        ("sqlite://", "QueuePool", "TABLE"),
-        ("sqlite://", "StaticPool", "TABLE"),
-        ("sqlite:///shop.db", "QueuePool", "TEMPORARY TABLE"),
-    ],
-)
-def test_a_database_in_memory_keeps_its_data(preload, url, pool, table):
+@pytest.mark.parametrize("pool", ["QueuePool", "StaticPool"])
+def test_a_database_in_memory_keeps_its_data(preload, pool):
     options = f"poolclass=sa.{pool}, connect_args={{'check_same_thread': False}}"
-    code = ENGINE.format(f"{url!r}, {options}")
-    worker = preload(code + f'ask("CREATE {table} prices AS SELECT 17")')
+    code = ENGINE.format(f"'sqlite://', {options}")
+    preload(code + 'ask("CREATE TABLE prices AS SELECT 17")')
 
     assert in_a_fork('ask("SELECT * FROM prices")') == 17
-    assert ("SQLite database" in worker.log) == url.endswith(".db")
+
+
+def refused_databases(worker):
+    assert worker.process.wait(WAIT_S) == 1
+    (paths,) = re.findall("has left the SQLite database (.*) open, so", worker.log)
+    return [Path(path).relative_to(worker.directory).name for path in paths.split(", ")]
 
 
 ONLY_CONNECTION = "lambda db=sqlite3.connect('shop.db', check_same_thread=False): db"
@@ -359,21 +359,21 @@ ONLY_CONNECTION = "lambda db=sqlite3.connect('shop.db', check_same_thread=False)
 
 @slow
 @pytest.mark.parametrize(
-    ("options", "at_import", "query"),
+    ("options", "at_import"),
     [
-        ("", "ask('PRAGMA foreign_keys=1')", "PRAGMA foreign_keys"),
-        ("", "ask('ATTACH \"b\" AS b')", "SELECT 1 + count(*) FROM b.sqlite_master"),
-        ("", "engine.raw_connection().create_function('f', 1, abs)", "SELECT f(-1)"),
-        (f"creator={ONLY_CONNECTION}", "ask('SELECT 1')", "SELECT 1"),
+        ("", "ask('PRAGMA foreign_keys=1')"),
+        ("", "ask('ATTACH \"z\" AS z')"),
+        ("", "ask('CREATE TEMPORARY TABLE prices AS SELECT 17')"),
+        ("", "engine.raw_connection().create_function('f', 1, abs)"),
+        (f"creator={ONLY_CONNECTION}", "ask('SELECT 1')"),
     ],
 )
-def test_a_pooled_connection_keeps_what_the_import_has_set(
-    preload, options, at_import, query
+def test_a_pooled_connection_that_a_new_one_cannot_replace_is_refused(
+    preload, options, at_import
 ):
     worker = preload(ENGINE.format(f"'sqlite:///shop.db', {options}") + at_import)
 
-    assert in_a_fork(f"ask({query!r})") == 1
-    assert "SQLite database" in worker.log
+    assert "shop.db" in refused_databases(worker)
 
 
 @slow
@@ -388,20 +388,49 @@ ask("CREATE TABLE orders (n)")
     assert "WARNING" not in worker.log
 
 
-@slow
-def test_each_open_sqlite_file_is_named(preload, tmp_path):
+@slow(everywhere=True)
+def test_each_sqlite_file_that_is_open_for_writing_is_refused(preload, tmp_path):
     code = """
 import concurrent.futures
-empty, memory = sqlite3.connect("empty.db"), sqlite3.connect(":memory:")
-empty.row_factory = lambda cursor, row: {"row": row}
-closed = sqlite3.connect("closed.db")
-closed.close()
+empty = sqlite3.connect("empty.db")
+empty.row_factory, empty.text_factory = lambda cursor, row: {"row": row}, bytes
+memory = sqlite3.connect(":memory:")
+memory.execute("ATTACH 'attached.db' AS attached")
+guarded = sqlite3.connect("query_only.db")
+guarded.execute("PRAGMA query_only=1")
+both = sqlite3.connect("both.db"), sqlite3.connect("file:both.db?mode=ro", uri=True)
 with concurrent.futures.ThreadPoolExecutor() as pool:
     foreign = pool.submit(lambda: sqlite3.connect("foreign.db").execute("VACUUM"))
 """
     worker = preload(code)
 
-    assert in_a_fork("1") == 1
-    assert worker.log.count("has left the SQLite database") == 2
-    for name in "empty.db", "foreign.db":
-        assert f"SQLite database '{tmp_path / name}' open" in worker.log
+    names = "attached", "both", "empty", "foreign", "query_only"
+    assert refused_databases(worker) == [f"{name}.db" for name in names]
+    assert "on_start" in worker.log
+    assert not (tmp_path / "opened").exists()
+    assert (tmp_path / "empty.db").read_bytes() == b""
+
+
+@slow(everywhere=True)
+@pytest.mark.parametrize("journal", ["delete", "wal"])
+def test_sqlite_databases_that_forks_cannot_harm_are_allowed(preload, journal):
+    code = f"""
+CREATE = "CREATE TABLE prices AS SELECT 17"
+for name in "ro", "immutable", "closed":
+    closed = sqlite3.connect(name)
+    closed.executescript("PRAGMA journal_mode={journal};" + CREATE)
+    closed.close()
+sqlite3.connect("unreferenced").execute(CREATE)
+uris = "file:ro?mode=ro", "file:immutable?immutable=1", ":memory:", ""
+shared = [sqlite3.connect(uri, uri=True, check_same_thread=False) for uri in uris]
+for db in shared[2:]:
+    db.execute(CREATE)
+shared[3].execute("CREATE TABLE beyond_the_cache AS SELECT zeroblob(5000000)")
+def prices():
+    return [db.execute("SELECT * FROM prices").fetchone()[0] for db in shared]
+prices()
+"""
+    worker = preload(code)
+
+    assert in_a_fork("prices()") == [17] * 4
+    assert "WARNING" not in worker.log

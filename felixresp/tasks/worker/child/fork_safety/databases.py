@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import os
 import stat
+import sys
 from contextlib import closing, suppress
 from typing import Any
 
@@ -13,7 +14,6 @@ from felixresp.tasks.worker.child.fork_safety.descriptors import (
     open_descriptors,
 )
 from felixresp.tasks.worker.child.fork_safety.objects import instances_of
-from felixresp.tasks.worker.options import log
 
 _SQLITE_HEADER = b"SQLite format 3\0"
 # What an application can set on an SQLite connection that changes a query's result.
@@ -40,14 +40,17 @@ def close_idle_connections() -> None:
                 entry.close()
 
 
-def warn_of_sqlite() -> None:
-    """Warn of open SQLite files: a fork lacks its parent's file locks, but SQLite
-    assumes that it still holds them."""
-    for path in sorted(_files_of_connections() | _files_with_sqlite_header()):
-        log.warning(
-            "the import has left the SQLite database %r open, so the forks of"
-            " --preload can lose writes: connect in an on_start hook",
-            path,
+def refuse_sqlite() -> None:
+    """Exit with a message if an SQLite file is open for writing.
+
+    A fork lacks its parent's file locks, but SQLite assumes that it still holds them.
+    """
+    if paths := sorted(_writable_databases()):
+        sys.exit(
+            f"felixresp: the import has left the SQLite database {', '.join(paths)}"
+            " open, so the forks of --preload would lose writes: close it and connect"
+            " in an on_start hook, open it with mode=ro, or start the worker without"
+            " --preload"
         )
 
 
@@ -61,7 +64,7 @@ def _is_replaceable(connection: Any, pool: Any) -> bool:
         return True
 
     # An in-memory database or a temporary table would end with the connection.
-    paths = _database_paths(connection)
+    paths = [path for _, _, path in _query(connection, "PRAGMA database_list")]
     return bool(paths and all(paths)) and _equals_new_connection(connection, pool)
 
 
@@ -74,39 +77,54 @@ def _equals_new_connection(connection: Any, pool: Any) -> bool:
             return False
 
         with closing(new):
+            queries = [f"PRAGMA {name}" for name in _SQLITE_STATE]
             return all(
-                set(_pragma(new, name)) == set(_pragma(connection, name))
-                for name in _SQLITE_STATE
+                set(_query(new, sql)) == set(_query(connection, sql)) for sql in queries
             )
     return False
 
 
-def _database_paths(connection: Any) -> list[str]:
-    """Return the file of each of a connection's databases: empty for one in memory."""
-    return [os.fsdecode(path) for _, _, path in _pragma(connection, "database_list")]
-
-
-def _pragma(connection: Any, name: str) -> list[Any]:
+def _query(connection: Any, sql: str) -> list[Any]:
     """Return no rows for a connection that is closed, or belongs to another thread."""
     with suppress(Exception), closing(connection.cursor()) as cursor:
         cursor.row_factory = None  # The application's factory may return no tuples.
-        return list(cursor.execute(f"PRAGMA {name}"))
+        return list(cursor.execute(sql))
     return []
 
 
-def _files_of_connections() -> set[str]:
-    """Find the files of Python's sqlite3, even those that are still empty."""
-    connections = instances_of("sqlite3.Connection")
-    return {path for one in connections for path in _database_paths(one) if path}
+def _writable_databases() -> set[str]:
+    """Return the SQLite files that are open for writing, except temporary databases.
 
+    A connection knows best: its file may be empty, and older versions of SQLite open
+    even an immutable one for writing. The files of other threads and drivers are known
+    by their header.
+    """
+    can_write: dict[str, bool] = {}
+    for connection in instances_of("sqlite3.Connection"):
+        read_only = _read_only_databases(connection)
+        for number, _, file in _query(connection, "PRAGMA database_list"):
+            path = os.fsdecode(file)
+            can_write[path] = can_write.get(path) or number not in read_only
 
-def _files_with_sqlite_header() -> set[str]:
-    """Find the files that other threads and drivers have opened for writing."""
     paths = set()
     for descriptor in open_descriptors(stat.S_ISREG):
-        with suppress(OSError):
+        with suppress(OSError):  # The file of a temporary database has no path.
+            path = os.path.realpath(link_to(descriptor), strict=True)
             access = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE
             header = os.pread(descriptor, len(_SQLITE_HEADER), 0)
-            if access == os.O_RDWR and header == _SQLITE_HEADER:
-                paths.add(os.readlink(link_to(descriptor)))
+            if access == os.O_RDWR and can_write.get(path, header == _SQLITE_HEADER):
+                paths.add(path)
     return paths
+
+
+def _read_only_databases(connection: Any) -> set[int]:
+    """Return the numbers of the databases that a transaction would not lock to write.
+
+    Python does not offer sqlite3_db_readonly(), and a real write would change the file.
+    """
+    program = _query(connection, "EXPLAIN BEGIN IMMEDIATE")
+    return {
+        number
+        for _, opcode, number, writes, *_ in program
+        if opcode == "Transaction" and not writes
+    }
