@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextvars import Context
 from functools import partial
+from traceback import walk_stack
 from typing import Any
 
 from felixresp.tasks.execution import Run
@@ -22,6 +25,7 @@ _Owner = Callable[[], Run | None]  # Returns the job whose code is calling.
 class Offloaded:
     def __init__(self, loop: Any, slots: int, owner: _Owner) -> None:
         self._calls: dict[Future[Any], Run] = {}
+        self._owner = owner
         self.track(loop, owner)
         if not _default_executor(loop):  # A start hook may set one.
             # A timeout cannot end a thread. So add one thread for each slot, and some
@@ -57,7 +61,9 @@ class Offloaded:
 
     def is_running(self, run: Run) -> bool:
         """Tell whether a job has left work running."""
-        return run in self._calls.copy().values() or bool(_running_subprocesses(run))
+        if run in self._calls.copy().values() or _running_subprocesses(run):
+            return True
+        return any(one.copy().run(self._owner) is run for one in _anyio_contexts())
 
     def has_too_many_stuck(self) -> bool:
         calls = self._calls.copy().items()
@@ -67,6 +73,20 @@ class Offloaded:
 
 def _default_executor(loop: Any) -> Executor | None:
     return getattr(loop, "_default_executor", None)
+
+
+def _anyio_contexts() -> list[Context]:
+    """Return the context of each call that runs in a thread of anyio.
+
+    anyio uses no executor, so only the stacks of its threads show these calls.
+    """
+    contexts = [
+        frame.f_locals.get("context")
+        for top in sys._current_frames().values()
+        for frame, _ in walk_stack(top)
+        if frame.f_globals.get("__name__") == "anyio._backends._asyncio"
+    ]
+    return [one for one in contexts if isinstance(one, Context)]
 
 
 async def _spawn(spawn: Any, owner: _Owner, /, *args: Any, **kwargs: Any) -> Any:

@@ -67,14 +67,16 @@ class Process:
         # Set when the process has exited. If it was killed, its subprocesses have too.
         self._has_exited = asyncio.Event()
         self._is_lent = False  # This shared process is running one job alone.
-        self._has_leftovers = False  # A killed job may have left subprocesses.
+        self._has_leftovers = False  # A stuck job may have left subprocesses.
         self._jobs_left = options.max_jobs or math.inf
 
         self._free = list(range(1 if is_isolated else options.concurrency))
         self._unsent: list[ipc.Assignment] = []
         self._overdue: dict[int, str] = {}
-        # By slot of a killed job: the time from which only ending the process can stop
-        # it.
+        # The reports that the process holds back while their jobs' work runs, by slot.
+        self._held: dict[int, ipc.Finished | ipc.Overdue] = {}
+        # By slot of a killed or held job: the time from which only ending the process
+        # can stop it.
         self._stuck_from: dict[int, float] = {}
 
     @property
@@ -124,6 +126,8 @@ class Process:
         # Read the last reports before returning, or finished jobs would be run again.
         await reading
         self.collect()
+        for report in list(self._held.values()):  # Their work has ended with it.
+            self._on_report(self, report)
         self._close_pipe()
         self._writer.close()
 
@@ -163,6 +167,7 @@ class Process:
     def release(self, slot: int) -> ipc.Assignment:
         self._free.append(slot)
         self.failed.pop(slot, None)
+        self._held.pop(slot, None)
         self._stuck_from.pop(slot, None)
         self.idle_since = time.monotonic()
         self._is_lent = False
@@ -276,20 +281,20 @@ class Process:
             self.kill()
 
     def kill_leftovers(self, slot: int) -> None:
-        """End what a cancelled job has started, as soon as that harms no other job."""
-        self.cancel(slot, kill=True)
+        """End what a held job has started, as soon as that harms no other job."""
         self._stuck_from[slot] = 0
         self._has_leftovers = True
         self.kill_if_only_stuck()
 
     def kill_if_only_stuck(self) -> None:
-        """End killed jobs with their process, once its other jobs have ended."""
+        """End stuck jobs with their process, once its other jobs have ended."""
         now = time.monotonic()
         stuck = sum(at <= now for at in self._stuck_from.values())
         if not stuck or not self.is_ready or self.is_ending:
             return
         self.recycle(
-            "it is killed with a cancelled job, once its other jobs have ended"
+            "it is killed with a cancelled or timed-out job,"
+            " once its other jobs have ended"
         )
         if stuck == len(self.jobs):
             self.is_ending = True
@@ -340,6 +345,8 @@ class Process:
                         await self._has_exited.wait()
                     if report == ipc.COLLECT:
                         self.collect()
+                    elif isinstance(report, ipc.Held):
+                        self._held[report.report.slot] = report.report
                     else:
                         self._pass_on(report)
 

@@ -97,7 +97,7 @@ async def stubborn_in_thread(name: str) -> None:
         await asyncio.sleep(1000)
 
 
-def _timing_out(function):
+def timing_out(function, **options):
     """Make a task whose timeout is paused until the test creates the file TIME_OUT."""
 
     async def task(name: str) -> None:
@@ -105,12 +105,13 @@ def _timing_out(function):
         run.is_untimed = lambda _: not Path(TIME_OUT).exists()
         await function(name)
 
-    return app.task(name=f"timed_{function.__name__}", timeout=1)(task)
+    options.setdefault("name", f"timed_{function.__name__}")
+    return app.task(timeout=1, **options)(task)
 
 
-times_out = _timing_out(in_thread.func)
-times_out_cleanly = _timing_out(awaiting.func)
-ignores_timeout = _timing_out(stubborn_in_thread.func)
+times_out = timing_out(in_thread.func)
+times_out_cleanly = timing_out(awaiting.func)
+ignores_timeout = timing_out(stubborn_in_thread.func)
 
 
 @app.task
@@ -123,7 +124,7 @@ async def delays_the_loop(name: str) -> None:
         await asyncio.sleep(0.01)
 
 
-@_timing_out
+@timing_out
 async def stops_at_a_step(name: str) -> None:
     asyncio.get_running_loop().run_in_executor(None, _sleep, name)
     for number in range(10_000):
