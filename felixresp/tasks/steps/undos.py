@@ -88,7 +88,7 @@ class Undos:
         """Raise StepError if this unfinished step would follow a skipped undo."""
         if (own := self._scopes.get(step)) is None:
             return
-        for scope in [own] if current_step.get() else ["", own]:
+        for scope in "", own:
             for undo in self._earlier.get(scope, ()):
                 if undo not in reached:
                     raise StepError(_problem(undo, step))

@@ -3,6 +3,7 @@
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 
 import pytest
 
@@ -138,6 +139,7 @@ def paused(shop):
 def unlocked(shop):
     try:
         shop.effect("query")
+        shop.do("work")
     finally:
         shop.do("unlock")
 
@@ -177,14 +179,25 @@ def with_nested_steps(shop):
         in_a_pool(current_job().step, "parallel undo", shop.do, "other")
 
 
-def with_undos_in_any_order(shop):
+def in_any_order(shop, do):
     shop.failures.setdefault("release", 1)
+    names = ["release", "refund"]
+    for name in reversed(names) if current_job().attempt == 1 else names:
+        do(name)
+
+
+def with_parallel_undos(shop):
     try:
         int("x")
     except ValueError:
-        names = ["release", "refund"][:: -1 if current_job().attempt == 1 else 1]
-        for name in names:
-            in_a_pool(shop.do, name)
+        in_any_order(shop, partial(in_a_pool, shop.do))
+
+
+def with_parts_of_one_undo(shop):
+    try:
+        int("x")
+    except ValueError:
+        current_job().step("undo", in_any_order, shop, shop.do)
 
 
 @pytest.mark.parametrize(
@@ -197,7 +210,8 @@ def with_undos_in_any_order(shop):
         in_a_finished_step,
         in_a_later_branch,
         with_nested_steps,
-        with_undos_in_any_order,
+        with_parallel_undos,
+        with_parts_of_one_undo,
     ],
 )
 def test_a_sound_workflow_goes_on(run, shop, start):

@@ -13,6 +13,7 @@ from felixresp.cli.jobs import bulk
 from felixresp.client.round_trips import run_trips
 from felixresp.client.step_format import Parent, steps_key
 from felixresp.tasks import App, ChildFailed, current_job
+from felixresp.tasks.errors import JobOrphaned
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.testing import InlineWorker
 from felixresp.tools.queries.bulk import dead_letters
@@ -239,6 +240,16 @@ def test_an_orphans_child_stops_before_its_redriven_parent_has_run(shop, redis):
     assert (shop.recover(), shop.dead("pay")) == ([], 1)
 
 
+def test_an_orphan_leaves_its_dead_parent_alone(shop, redis):
+    shop.place("caught nested")
+    (steps,) = redis.keys("{orders}:*:steps")
+    redis.hset(steps, "override", "orphan")  # As an interrupted redrive leaves it.
+    redis.execute_command("XDLQ REDRIVE pay workers ALL")
+    (attempt,) = shop.work()
+
+    assert (attempt.task, type(attempt.error)) == ("charge", JobOrphaned)
+
+
 def test_an_included_orphan_retries_its_own_children(shop, call):
     shop.place("caught nested")
     call("dead redrive orders --all --yes --include-orphans")
@@ -263,7 +274,12 @@ def test_the_flag_holds_for_one_redrive(shop, redis, call, name, queue):
 def test_a_worker_stops_if_it_may_not_read_the_parent(
     shop, server, redis, queues, charged
 ):
-    shop.place("plain")
+    @shop.app.task(queue="unreadable", name="grandparent")
+    def grandparent() -> None:
+        current_job().call("order", shop.order.prepare("plain"))
+
+    grandparent.enqueue()
+    shop.work()
     redis.execute_command("XDLQ REDRIVE pay workers ALL")
     rules = " ".join(printed("task-worker").for_queues(*queues).words)
 
