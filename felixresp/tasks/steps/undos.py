@@ -6,9 +6,12 @@ an exception is noted before it begins, as ``undo:NAME``. A later run must reach
 before it begins a new step.
 
 Parallel branches reach their steps in any order, and a finished step does not replay
-its nested ones. So each undo has a *scope*, outside of which it stops nothing: the step
-around it, or its branch, which is known by its first step. The scope of the task's own
-undos is empty, and includes the branches.
+its nested ones. So each undo has a *scope*, which says when a run must have reached it:
+
+- the task's own: before any new step;
+- a step's: before a new step within that one, and before that one succeeds;
+- a branch's, which is known by its first step: before a new step of that branch, and
+  before one of the task once all branches have ended.
 """
 
 from __future__ import annotations
@@ -16,14 +19,20 @@ from __future__ import annotations
 import sys
 from collections.abc import Container
 from traceback import walk_tb
+from types import CodeType
 from typing import NamedTuple
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from felixresp.client.round_trips import Command
 from felixresp.client.step_format import IGNORE_UNDO, OVERRIDE, RUN_ORPHAN
 from felixresp.tasks.errors import Retry, StepError
 from felixresp.tasks.steps import waits
-from felixresp.tasks.steps.concurrency import Caller, current_caller, current_step
+from felixresp.tasks.steps.concurrency import (
+    Caller,
+    current_caller,
+    current_step,
+    is_joined,
+)
 from felixresp.tasks.steps.failures.clauses import (
     Clause,
     clause_handling,
@@ -34,14 +43,18 @@ from felixresp.tasks.steps.failures.tracker import FailureTracker, chain, origin
 from felixresp.tasks.steps.memory import Memory
 
 _PREFIX = "undo:"
+# These begin the scopes of a step and of a branch. The task's own scope is empty.
+_IN_STEP, _IN_BRANCH = "in ", "from "
 
 
 class _Handler(NamedTuple):
-    """An ``except`` block whose exception no later run replays."""
+    """Where a step stands in an ``except`` block whose exception is not replayed."""
 
+    error: BaseException
     scope: str
     outer_step: str  # The step whose function has the block, if any.
     clause: Clause | None
+    call_site: tuple[CodeType, int] | None  # The block's call that leads to the step.
 
 
 class Undos:
@@ -51,6 +64,7 @@ class Undos:
         self._earlier: dict[str, list[str]] = {}  # Steps to be reached, by scope.
         self._scopes: dict[str, str] = {}  # The scope of each step that is checked.
         self._handlers: dict[str, _Handler] = {}  # By the steps that run within them.
+        self._branches: WeakSet[Caller] = WeakSet()
         self._first_steps: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()
         # The branches that a handler has started. Their steps are its undos too.
         self._started_by: WeakKeyDictionary[Caller, _Handler] = WeakKeyDictionary()
@@ -72,6 +86,7 @@ class Undos:
         """Note where the calling code is, as it comes to a step."""
         caller = current_caller()
         if caller is not main and not current_step.get():
+            self._branches.add(caller)  # A plain thread has not been seen to start.
             self._first_steps.setdefault(caller, step)
         if handler := self._current_handler(tracker):
             self._handlers[step] = handler
@@ -81,18 +96,36 @@ class Undos:
 
     def started(self, branch: Caller, tracker: FailureTracker | None) -> None:
         """Note that the calling code starts an asyncio task or a call in a pool."""
+        self._branches.add(branch)
         if handler := self._current_handler(tracker):
             self._started_by[branch] = handler
 
     def check(self, step: str, reached: Container[str]) -> None:
         """Raise StepError if this unfinished step would follow a skipped undo."""
-        if (own := self._scopes.get(step)) is None:
+        if not self._earlier or (own := self._scopes.get(step)) is None:
             return
-        for scope in "", own:
-            for undo in self._earlier.get(scope, ()):
-                if undo not in reached:
-                    raise StepError(_problem(undo, step))
-            self._earlier.pop(scope, None)
+        scopes = ["", own]
+        if not own and self._have_branches_ended():
+            scopes += (one for one in list(self._earlier) if one.startswith(_IN_BRANCH))
+        for scope in scopes:
+            self._check_scope(scope, step, reached)
+
+    def check_nested(self, step: str, reached: Container[str]) -> None:
+        """Raise StepError if this step's function has skipped an undo, and returned."""
+        self._check_scope(_IN_STEP + step, step, reached)
+
+    def _check_scope(self, scope: str, step: str, reached: Container[str]) -> None:
+        for undo in self._earlier.get(scope, ()):
+            if undo not in reached:
+                raise StepError(_problem(undo, step))
+        self._earlier.pop(scope, None)
+
+    def _have_branches_ended(self) -> bool:
+        # In an ``async`` task, this check itself runs as a call in a pool.
+        return all(map(is_joined, set(self._branches) - {current_caller()}))
+
+    def is_in_handler(self, step: str) -> bool:
+        return step in self._handlers
 
     def store(self, memory: Memory, step: str) -> None:
         """Call this before a step has any effect: even a failed undo may have one."""
@@ -102,12 +135,23 @@ class Undos:
             memory.remember(_PREFIX + step, handler.scope)
 
     def retrying(self, memory: Memory, error: BaseException) -> list[Command]:
-        """Return the commands that forget the steps of a block with ``raise Retry``."""
-        own = {clause_raising(link) for link in chain(error) if isinstance(link, Retry)}
+        """Return the commands that forget the steps of a block with ``raise Retry``.
+
+        Their calls only report, so that includes the steps which the same calls have
+        begun for other items, as in parallel branches that were cut off.
+        """
+        handlers = self._handlers.copy()
+        reporting = {
+            handler.call_site
+            for retry in chain(error)
+            if isinstance(retry, Retry) and (clause := clause_raising(retry))
+            for handler in handlers.values()
+            if handler.clause == clause and handler.error is retry.__context__
+        }
         return [
             ("HDEL", memory.key, _PREFIX + step)
-            for step, handler in self._handlers.copy().items()
-            if handler.clause and handler.clause in own
+            for step, handler in handlers.items()
+            if handler.call_site in reporting
         ]
 
     def _current_handler(self, tracker: FailureTracker | None) -> _Handler | None:
@@ -119,13 +163,14 @@ class Undos:
         around = self._handlers.get(outer_step)
         if around and around.clause == clause:
             return around
-        return _Handler(self._current_scope(), outer_step, clause)
+        call_site = clause and (clause.frame.f_code, clause.frame.f_lasti)
+        return _Handler(current, self._current_scope(), outer_step, clause, call_site)
 
     def _current_scope(self) -> str:
         if outer_step := current_step.get():
-            return f"in {outer_step}"
+            return _IN_STEP + outer_step
         first_step = self._first_steps.get(current_caller())
-        return f"from {first_step}" if first_step else ""
+        return _IN_BRANCH + first_step if first_step else ""
 
 
 def _comes_from_a_step(error: BaseException, tracker: FailureTracker | None) -> bool:
@@ -143,6 +188,7 @@ def _problem(undo: str, step: str) -> str:
     return (
         f"an earlier run has handled an exception with the step {undo!r}, which may be"
         f" an undo, so the step {step!r} must not follow. If {undo!r} only reports the"
-        " failure, end its `except` block with `raise Retry`. To let this job go on"
-        " with its finished steps, use `felixresp dead redrive --ignore-undo`"
+        " failure, make it a step() whose `except` block ends with `raise Retry`. If it"
+        " follows a lookup, move that into a step. To let this job go on with its"
+        " finished steps, use `felixresp dead redrive --ignore-undo`"
     )

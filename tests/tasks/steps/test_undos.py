@@ -4,11 +4,13 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from threading import Event
 
 import pytest
 
 from felixresp.client.step_format import IGNORE_UNDO, OVERRIDE
 from felixresp.tasks import ChildFailed, Retry, current_job
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.steps.shop import Declined
 
 
@@ -97,6 +99,102 @@ def test_a_retry_stops_and_so_does_a_redrive(run, worker, queues, shop, flow):
 
     assert "'refund', which may be an undo, so the step 'ship'" in str(attempt.error)
     assert shop.effects == ["charge", "refund", "query", "query"]
+
+
+def pay(shop):
+    try:
+        shop.effect("query")
+    except Declined:
+        shop.do("refund")
+        raise
+
+
+async def in_an_asyncio_task(shop):
+    async def branch():
+        pay(shop)
+
+    await asyncio.gather(branch())
+    await shop.ado("ship")
+
+
+@pytest.mark.parametrize(
+    "flow",
+    [
+        lambda shop: (in_a_pool(pay, shop), shop.do("ship")),
+        lambda shop: (current_job().step("pay", pay, shop), shop.do("ship")),
+        in_an_asyncio_task,
+    ],
+)
+def test_an_undo_in_a_branch_or_step_stops_what_follows_that(run, shop, flow):
+    assert (run(flow), shop.effects) == (["retry", "dead"], ["refund", "query"])
+
+
+def test_a_step_does_not_stop_for_a_branch_that_is_still_running(run):
+    def flow(shop):
+        may_go_on = Event()
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(lambda: may_go_on.wait(WAIT_S) and reject(shop, "x"))
+            try:
+                shop.do("query")
+            finally:
+                may_go_on.set()
+                until(lambda: "reject x" in shop.effects)
+
+    assert run(flow) == ["retry", "done"]
+
+
+def test_a_retry_excuses_the_same_report_in_branches_that_were_cut_off(run, shop):
+    async def send(item):
+        try:
+            shop.effect("query")
+        except Declined:
+            await current_job().astep(f"report {item}", report, item)
+            raise Retry from None
+        await shop.ado(f"send {item}")
+
+    async def report(item) -> None:
+        await all_begun.wait()
+        if item:
+            await asyncio.Event().wait()
+
+    async def flow(shop):
+        async with asyncio.TaskGroup() as group:
+            for item in range(3):
+                group.create_task(send(item))
+        await shop.ado("ship")
+
+    shop.failures["query"], all_begun = 3, asyncio.Barrier(3)
+
+    assert run(flow) == ["retry", "done"]
+
+
+def test_a_retry_for_one_item_does_not_excuse_the_undo_of_another(run, shop):
+    def flow(shop):
+        for item in "ab":
+            try:
+                shop.effect("query")
+                shop.do(f"ship {item}")
+            except Declined:
+                if item == "a":
+                    shop.do("refund a")
+                    continue
+                shop.do("report b")
+                raise Retry from None
+
+    shop.failures["query"] = 2
+
+    assert run(flow) == ["retry", "dead"]
+    assert "ship a" not in shop.effects
+
+
+def test_a_shutdown_lets_a_handler_end(run, shop):
+    def flow(shop):
+        if shop.failures["query"]:
+            current_job()._steps.shutdown.set()
+        reported(shop)
+        shop.do("ship")
+
+    assert (run(flow)[-1], shop.effects) == ("done", ["report", "query", "ship"])
 
 
 def test_the_error_replaces_the_warning(run, caplog):
