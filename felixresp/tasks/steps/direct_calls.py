@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
@@ -17,6 +18,8 @@ from felixresp.tasks.codec.values import parts_of
 from felixresp.tasks.message import TaskContext, derived_job_id, pool_job, running_job
 from felixresp.tasks.steps.concurrency import current_step, pool_call_position
 from felixresp.tasks.steps.direct import PoolSteps
+
+_digest_lock = threading.Lock()
 
 
 def call_directly(
@@ -43,12 +46,30 @@ def _call_id(job: TaskContext, task: str, args: Any, kwargs: Any) -> str:
     It follows from the arguments, since threads begin in any order and a retry may
     submit fewer calls. Equal calls are interchangeable, so they are counted.
     """
-    try:
-        call = _as_data([args, kwargs])
-    except Exception:  # An argument has no JSON form, as an ORM's row.
-        call = pool_call_position()
-    first_id = derived_job_id(job.id, [job.id, task, call])
+    digests = {
+        str(name): _digest_of(job, (task, name), value)
+        for name, value in (*enumerate(args), *sorted(kwargs.items()))
+    }
+    position = pool_call_position() if None in digests.values() else None
+    first_id = derived_job_id(job.id, [job.id, task, digests, position])
     return derived_job_id(job.id, [first_id, job._next_number(first_id)])
+
+
+def _digest_of(job: TaskContext, parameter: object, value: object) -> str | None:
+    """Return an argument's digest, or None if it has no JSON form.
+
+    An object that the calls share is read once, before any of them can change it. It
+    may be a large table, or a dict for their results.
+    """
+    with _digest_lock:
+        latest = job._latest_arguments.get(parameter)
+        if latest is None or latest[0] is not value:
+            try:
+                digest = derived_job_id("", [_as_data(value)])
+            except Exception:  # A serializer may raise anything.
+                digest = None
+            latest = job._latest_arguments[parameter] = value, digest
+    return latest[1]
 
 
 def _as_data(value: object) -> object:
@@ -57,7 +78,9 @@ def _as_data(value: object) -> object:
         msg = "an iterator can be read only once"
         raise TypeError(msg)
     if (parts := parts_of(value)) is None:
-        return to_jsonable_python(value, bytes_mode="base64")
+        # A row of Django is known by its primary key.
+        data = [type(value).__name__, pk] if (pk := getattr(value, "pk", 0)) else value
+        return to_jsonable_python(data, bytes_mode="base64")
     pairs = [[_as_data(key), _as_data(part)] for key, part in parts]
     return sorted(pairs, key=json.dumps) if isinstance(value, Mapping) else pairs
 
