@@ -55,7 +55,10 @@ async def _time_out_by_itself(work) -> None:
 
 @app.task(max_attempts=1)
 async def has_own_timeout(name: str) -> None:
-    await _time_out_by_itself(asyncio.to_thread(_sleep, name))
+    try:
+        await _time_out_by_itself(asyncio.to_thread(_sleep, name))
+    except TimeoutError:
+        raise ConnectionError from None
 
 
 @app.task(max_attempts=1)

@@ -380,7 +380,8 @@ def test_a_pooled_connection_that_a_new_one_cannot_replace_is_refused(
 def test_a_pooled_connection_that_an_event_has_set_up_is_closed(preload):
     code = """
 sa.event.listen(engine, "connect", lambda db, _: db.execute("PRAGMA foreign_keys=1"))
-ask("CREATE TABLE orders (n)")
+orders = sa.Table("orders", sa.MetaData(), sa.Column("n", sa.Integer))
+orders.metadata.create_all(engine)
 """
     worker = preload(ENGINE.format("'sqlite:///shop.db'") + code)
 

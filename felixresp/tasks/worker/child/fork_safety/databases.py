@@ -16,9 +16,11 @@ from felixresp.tasks.worker.child.fork_safety.descriptors import (
 from felixresp.tasks.worker.child.fork_safety.objects import instances_of
 
 _SQLITE_HEADER = b"SQLite format 3\0"
+# A mere lookup, as in SQLAlchemy's create_all(), adds an empty database "temp".
+_DATABASES = "SELECT * FROM pragma_database_list WHERE name != 'temp'"
+_TEMPORARY_TABLES = "SELECT name FROM sqlite_temp_master"
 # What an application can set on an SQLite connection that changes a query's result.
 _SQLITE_STATE = (
-    "database_list",
     "function_list",
     "collation_list",
     "foreign_keys",
@@ -64,8 +66,10 @@ def _is_replaceable(connection: Any, pool: Any) -> bool:
         return True
 
     # An in-memory database or a temporary table would end with the connection.
-    paths = [path for _, _, path in _query(connection, "PRAGMA database_list")]
-    return bool(paths and all(paths)) and _equals_new_connection(connection, pool)
+    paths = [path for _, _, path in _query(connection, _DATABASES)]
+    if not (paths and all(paths)) or _query(connection, _TEMPORARY_TABLES):
+        return False
+    return _equals_new_connection(connection, pool)
 
 
 def _equals_new_connection(connection: Any, pool: Any) -> bool:
@@ -77,7 +81,7 @@ def _equals_new_connection(connection: Any, pool: Any) -> bool:
             return False
 
         with closing(new):
-            queries = [f"PRAGMA {name}" for name in _SQLITE_STATE]
+            queries = [_DATABASES, *(f"PRAGMA {name}" for name in _SQLITE_STATE)]
             return all(
                 set(_query(new, sql)) == set(_query(connection, sql)) for sql in queries
             )
