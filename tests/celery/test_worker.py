@@ -73,13 +73,14 @@ def test_gevent_neither_keeps_a_task_that_exits_nor_acks_one_that_it_kills(shop)
     assert (shop.group()["backlog"], shop.dead_letters()) == (1, [letter])
 
 
-def test_without_a_choice_of_acks_the_worker_exits_and_takes_no_task(shop):
+def test_without_a_choice_of_acks_the_worker_exits_and_takes_no_task(shop, tmp_path):
     shop.send("note", "kept")
 
-    worker = shop.worker(*ALONE, configure=False)
+    worker = shop.worker(*ALONE, f"--logfile={tmp_path}/own.log", configure=False)
 
     assert worker.process.wait(WAIT_S) == 1
     assert "call felixresp.celery.configure(app)" in worker.log.splitlines()[-1]
+    assert "call felixresp.celery.configure(app)" in (tmp_path / "own.log").read_text()
     assert shop.group()["lag"] == 1
 
 
