@@ -268,6 +268,17 @@ def test_the_flag_holds_for_one_redrive(shop, redis, call, name, queue):
     assert shop.recover() == []
 
 
+def test_the_flag_ends_when_an_operator_gives_the_job_up(shop, redis, call):
+    shop.place("caught")
+    call("dead redrive pay --all --yes --include-orphans")
+    ((entry_id, *_),) = shop.app.server.call("XPOLL", "pay", "workers", "w")
+    redis.execute_command(f"XNACK pay workers FAIL IDS 1 {entry_id} DELAY 3600000")
+    call(f"jobs dead-letter pay {entry_id} --yes")
+
+    redis.execute_command("XDLQ REDRIVE pay workers ALL")
+    assert shop.recover() == []
+
+
 @pytest.mark.parametrize(
     ("queues", "charged"), [(["pay"], []), (["pay", "orders"], ["plain"])]
 )
