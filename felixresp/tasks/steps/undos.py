@@ -148,11 +148,10 @@ class Undos:
             for handler in handlers.values()
             if handler.clause == clause and handler.error is retry.__context__
         }
-        return [
-            ("HDEL", memory.key, _PREFIX + step)
-            for step, handler in handlers.items()
-            if handler.call_site in reporting
-        ]
+        reports = [step for step in handlers if handlers[step].call_site in reporting]
+        for step in reports:  # A branch that is cut off must not store it afterwards.
+            del self._handlers[step]
+        return [("HDEL", memory.key, _PREFIX + step) for step in reports]
 
     def _current_handler(self, tracker: FailureTracker | None) -> _Handler | None:
         current = sys.exception()
