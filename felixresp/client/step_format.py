@@ -32,6 +32,12 @@ def join_key(stream: str, job_id: str, step: str) -> str:
     return f"{steps_key(stream, job_id)}:{step}"
 
 
+def clear_override(stream: str, job_id: str) -> Command:
+    """Return the command for a child that is a dead letter again, since an override
+    holds for one redrive."""
+    return "HDEL", steps_key(stream, job_id), OVERRIDE
+
+
 def signal_fields(name: str) -> list[str]:
     """Return the fields for the values of a signal, in the order of their arrival."""
     return [f"signal:{name}", *(f"signal.{n}:{name}" for n in range(1, SIGNALS_MAX))]

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 from felixresp.client.cancelling import Deleted, Failures, Place, end_cancelled
 from felixresp.client.errors import ReplyError
 from felixresp.client.results import replace_failures
-from felixresp.client.round_trips import Command, RoundTrips, fields_of
-from felixresp.client.step_format import OVERRIDE, Parent, error_record, steps_key
+from felixresp.client.round_trips import RoundTrips, fields_of
+from felixresp.client.step_format import Parent, clear_override, error_record
 from felixresp.client.waking import Report, send_reports
 from felixresp.job_format import (
     GROUP,
@@ -97,7 +97,7 @@ class Ending:
         tasks, ttl_s = self._begin_tasks(jobs)
         results = []
         reports = []
-        resets: list[Command] = []
+        clears = []
         for job in tasks:
             reason = as_bytes(job.reason).decode(errors="replace")
             own_key = result_key(as_text(key), job.job_id)
@@ -105,9 +105,9 @@ class Ending:
                 results.append(result)
             if (text := job.fields.get("parent")) and (parent := Parent.read(text)):
                 reports.append(Report(parent, error_record(reason)))
-                resets.append(("HDEL", steps_key(as_text(key), job.job_id), OVERRIDE))
+                clears.append(clear_override(as_text(key), job.job_id))
 
-        yield resets  # An override holds for one redrive. A denial is ignored.
+        yield clears  # A user who lacks this permission may still end the jobs.
         yield from self._store_failures(results)
         yield from self._tell_parents(reports)
         self._in_progress = ()

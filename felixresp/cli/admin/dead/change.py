@@ -147,7 +147,9 @@ def _run(server: Client, args: Namespace) -> int:
     elif args.limit is not None or filter_.reads_entries:
         _select_newest(server, queue, selection, args)
     else:
-        reasons = _select_matches(server, queue, selection, args)
+        reasons = _select_matches(
+            server, queue, selection, args, by_id=action.needs_ids
+        )
 
     with ending_by_signal(action):
         if not confirm_and_perform(server, queue, action, args, reasons):
@@ -234,12 +236,8 @@ def _select_named(
     """Return how many of the IDs are skipped, with a warning."""
     found, skipped = _named_letters(server, queue, args)
     letters = found[: _limit(args)]
-    orphans = server.run(
-        selection.orphans.find([(one.stream, one.id) for one in letters])
-    )
-    selection.add_letters(
-        [one for one in letters if (one.stream, one.id) not in orphans]
-    )
+    wanted = selection.orphans.filter(letters, lambda one: (one.stream, one.id))
+    selection.add_letters(server.run(wanted))
     for one in letters:
         if not selection.can_take(one):
             warn(f"{printable(one.id)} {_DELETED}")
@@ -265,7 +263,12 @@ def _select_newest(
 
 
 def _select_matches(
-    server: Client, queue: QueueGroup, selection: LetterSelection, args: Namespace
+    server: Client,
+    queue: QueueGroup,
+    selection: LetterSelection,
+    args: Namespace,
+    *,
+    by_id: bool,
 ) -> Sequence[Reason]:
     """Select by filter, and return the reasons. A time bound excludes jobs that fail
     after the preview, however long the confirmation takes."""
@@ -275,7 +278,6 @@ def _select_matches(
 
     selection.filter = selection.filter.before(latest[0].dead_at + 1)
     keys, options = queue.group_keys, selection.filter.options()
-    by_id = args.from_start or bool(read_override(args))
     server.run(selection.select_matches(keys, by_id=by_id))
 
     reasons = server.run(

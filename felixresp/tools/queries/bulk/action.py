@@ -49,7 +49,7 @@ class Action:
         self.change = change
         self.selection = selection
         self.restart = restart
-        self.override = override  # It needs a selection by ID.
+        self.override = override
         # What a cancel would take from other groups: see OtherGroups.
         self.losses: Mapping[bytes, Mapping[str, int]] = {}
 
@@ -63,6 +63,11 @@ class Action:
 
         self._current_key = b""
         self._unanswered = 0  # Jobs in the request that awaits its reply.
+
+    @property
+    def needs_ids(self) -> bool:
+        """Whether the change writes to each job's steps, so a filter is not enough."""
+        return bool(self.restart or self.override)
 
     @property
     def left(self) -> int:

@@ -124,20 +124,21 @@ class ChangeForm:
             Filter() if self.ids else self.filter,
             include_orphans=self.include_orphans,
         )
-        if self.ids:
-            orphans = await server.run(selection.orphans.find(self.ids))
-            for key, id_ in self.ids:
-                if (key, id_) not in orphans:
-                    selection.add(key, "dead", [id_])
-        else:
-            by_id = self.from_start or self.include_orphans
-            known = self.count if self.filter.reads_entries else 0
-            trips = selection.select_matches(self.keys, by_id=by_id, known_count=known)
-            await server.run(trips, _SEARCH_S)
-
         restart = Restart() if self.from_start else None
         override = RUN_ORPHAN if self.include_orphans else ""
-        return Action(change, selection, restart, override)
+        action = Action(change, selection, restart, override)
+
+        if self.ids:
+            wanted = selection.orphans.filter(self.ids, lambda place: place)
+            for key, id_ in await server.run(wanted):
+                selection.add(key, "dead", [id_])
+        else:
+            known = self.count if self.filter.reads_entries else 0
+            trips = selection.select_matches(
+                self.keys, by_id=action.needs_ids, known_count=known
+            )
+            await server.run(trips, _SEARCH_S)
+        return action
 
 
 async def _place_of(
