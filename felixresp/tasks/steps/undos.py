@@ -17,11 +17,11 @@ its nested ones. So each undo has a *scope*, which says when a run must have rea
 from __future__ import annotations
 
 import sys
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from traceback import walk_tb
 from types import CodeType
 from typing import NamedTuple
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
 from felixresp.client.round_trips import Command
 from felixresp.client.step_format import IGNORE_UNDO, OVERRIDE, RUN_ORPHAN
@@ -64,7 +64,6 @@ class Undos:
         self._earlier: dict[str, list[str]] = {}  # Steps to be reached, by scope.
         self._scopes: dict[str, str] = {}  # The scope of each step that is checked.
         self._handlers: dict[str, _Handler] = {}  # By the steps that run within them.
-        self._branches: WeakSet[Caller] = WeakSet()
         self._first_steps: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()
         # The branches that a handler has started. Their steps are its undos too.
         self._started_by: WeakKeyDictionary[Caller, _Handler] = WeakKeyDictionary()
@@ -86,7 +85,6 @@ class Undos:
         """Note where the calling code is, as it comes to a step."""
         caller = current_caller()
         if caller is not main and not current_step.get():
-            self._branches.add(caller)  # A plain thread has not been seen to start.
             self._first_steps.setdefault(caller, step)
         if handler := self._current_handler(tracker):
             self._handlers[step] = handler
@@ -96,16 +94,17 @@ class Undos:
 
     def started(self, branch: Caller, tracker: FailureTracker | None) -> None:
         """Note that the calling code starts an asyncio task or a call in a pool."""
-        self._branches.add(branch)
         if handler := self._current_handler(tracker):
             self._started_by[branch] = handler
 
-    def check(self, step: str, reached: Container[str]) -> None:
+    def check(
+        self, step: str, reached: Container[str], started: Iterable[Caller]
+    ) -> None:
         """Raise StepError if this unfinished step would follow a skipped undo."""
         if not self._earlier or (own := self._scopes.get(step)) is None:
             return
         scopes = ["", own]
-        if not own and self._have_branches_ended():
+        if not own and self._have_ended(started):
             scopes += (one for one in list(self._earlier) if one.startswith(_IN_BRANCH))
         for scope in scopes:
             self._check_scope(scope, step, reached)
@@ -120,9 +119,11 @@ class Undos:
                 raise StepError(_problem(undo, step))
         self._earlier.pop(scope, None)
 
-    def _have_branches_ended(self) -> bool:
+    def _have_ended(self, started: Iterable[Caller]) -> bool:
+        # A plain thread is not seen to start, and is known only by its steps.
+        branches = {*started, *self._first_steps}
         # In an ``async`` task, this check itself runs as a call in a pool.
-        return all(map(is_joined, set(self._branches) - {current_caller()}))
+        return all(map(is_joined, branches - {current_caller()}))
 
     def is_in_handler(self, step: str) -> bool:
         return step in self._handlers
