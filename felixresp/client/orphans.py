@@ -23,9 +23,9 @@ _NO_SUCH_JOB = "NOGROUP", "WRONGTYPE", "Invalid stream ID"
 
 class JoinState(NamedTuple):
     is_abandoned: bool  # Whether the job that made the join has abandoned it.
-    doubt: str  # The error, if that is only assumed for lack of a permission.
-    job: dict[str, Any]  # That job's map of XJOB GET.
-    has_override: bool  # Whether someone has asked to run that job, even as an orphan.
+    doubt: str  # The denial, if the join counts as abandoned only for that reason.
+    job: dict[str, Any]  # The parent's map of XJOB GET.
+    has_override: bool  # Whether someone has asked to run the parent even as an orphan.
 
 
 def find_abandoned_join(join: Parent | None) -> RoundTrips[JoinState | None]:

@@ -20,8 +20,8 @@ SIGNALS_MAX = 100  # The different values of one signal that a job holds.
 
 # A redrive sets this field to let a job run that its worker would refuse.
 OVERRIDE = "override"
-RUN_ORPHAN = "orphan"
-IGNORE_UNDO = "undo"  # This includes RUN_ORPHAN.
+RUN_ORPHAN = "orphan"  # With this value, the job runs even if it is an orphan.
+IGNORE_UNDO = "undo"  # With this value, the job also goes on after a possible undo.
 
 
 def steps_key(stream: str, job_id: str) -> str:

@@ -14,6 +14,9 @@ _WRITE = re.compile(r"\b(INTO|DELETE|(?<!FOR )(?<!KEY )UPDATE)\b")
 
 
 def may_write(statement: str) -> bool:
-    """A statement of an unknown kind counts as a write. A function call does not."""
+    """Tell whether the statement writes, or is of an unknown kind.
+
+    A function that a SELECT calls is taken to only read.
+    """
     text = " ".join(_COMMENTS_AND_QUOTES.sub(" ", statement).upper().split())
     return not _READ.match(text) or bool(_WRITE.search(text))

@@ -61,9 +61,10 @@ class Undos:
     """The possible undos of one run, and those of earlier runs."""
 
     def __init__(self) -> None:
-        self._earlier: dict[str, list[str]] = {}  # Steps to be reached, by scope.
+        # For each scope, the earlier runs' undos that this run must still reach.
+        self._earlier: dict[str, list[str]] = {}
         self._scopes: dict[str, str] = {}  # The scope of each step that is checked.
-        self._handlers: dict[str, _Handler] = {}  # By the steps that run within them.
+        self._handlers: dict[str, _Handler] = {}  # A step's handler, if it has one.
         self._first_steps: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()
         # The branches that a handler has started. Their steps are its undos too.
         self._started_by: WeakKeyDictionary[Caller, _Handler] = WeakKeyDictionary()
@@ -138,8 +139,8 @@ class Undos:
     def retrying(self, memory: Memory, error: BaseException) -> list[Command]:
         """Return the commands that forget the steps of a block with ``raise Retry``.
 
-        Their calls only report, so that includes the steps which the same calls have
-        begun for other items, as in parallel branches that were cut off.
+        Those steps only report a failure. So do the steps that the same lines of code
+        have begun for other items, as in parallel branches that were cancelled.
         """
         handlers = self._handlers.copy()
         reporting = {
@@ -150,7 +151,7 @@ class Undos:
             if handler.clause == clause and handler.error is retry.__context__
         }
         reports = [step for step in handlers if handlers[step].call_site in reporting]
-        for step in reports:  # A branch that is cut off must not store it afterwards.
+        for step in reports:  # Else a branch could store the field after the HDEL.
             del self._handlers[step]
         return [("HDEL", memory.key, _PREFIX + step) for step in reports]
 

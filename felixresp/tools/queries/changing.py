@@ -45,7 +45,7 @@ class JobChange:
         self.id = b""  # Set once the job is changed. A scheduled job gets a new one.
         self.ending = Ending()
         self.restart: Restart | None = None  # To retry a dead letter from the start.
-        self.override = ""  # To run a dead letter that its worker would refuse.
+        self.override = ""  # An override runs a job that its worker would refuse.
         # Children that were running when they were cancelled with the job.
         self.running_children: list[Place] = []
         # Jobs whose workers were asked to end their code.

@@ -15,7 +15,7 @@ from felixresp.client.round_trips import (
 )
 from felixresp.client.step_format import IGNORE_UNDO, OVERRIDE, steps_key
 from felixresp.job_format import GROUP, job_id_of
-from felixresp.tools.queries.queues.restart import Restart, note_commands
+from felixresp.tools.queries.queues.restart import Restart, add_field
 from felixresp.tools.queries.text_replies import as_text
 
 _BATCH = 200  # Jobs that are read at once, with all their fields.
@@ -54,6 +54,6 @@ def _set_override(stream: str, ids: Sequence[bytes], override: str) -> RoundTrip
             key = steps_key(stream, job_id_of(job["id"], fields_of(job["fields"])))
             # HSET is avoided, since the documented users lack that permission.
             writes.append(("HDEL", key, OVERRIDE))
-            writes += note_commands(key, job["id"], OVERRIDE, override)
+            writes += add_field(key, job["id"], OVERRIDE, override)
     if writes:
         yield from in_transaction(*writes)

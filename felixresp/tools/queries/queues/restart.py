@@ -31,8 +31,9 @@ from felixresp.job_format import GROUP, job_id_of, result_key
 from felixresp.tools.queries.text_replies import as_text
 
 _BATCH = 50  # Jobs in one transaction.
-# A task without steps never deletes a note. The server keeps it while the job waits.
-_NOTE_MS = 60_000
+# A task without steps never deletes its hash, so a hash that a redrive creates expires.
+# The server keeps the hash while the job waits.
+_NEW_HASH_MS = 60_000
 
 
 class _DeadJob(NamedTuple):
@@ -73,16 +74,16 @@ class _DeadJob(NamedTuple):
         # The token gives the new run's children new IDs. It also tells the worker that
         # an old job has not lost its steps by accident.
         key = self.steps_key
-        yield from note_commands(key, self.entry_id, "restart", token_hex(8))
+        yield from add_field(key, self.entry_id, "restart", token_hex(8))
         if override := self.steps.get(OVERRIDE):
             yield "HSETNX", key, OVERRIDE, override
 
 
-def note_commands(key: str, entry_id: str, field: str, text: str) -> Iterator[Command]:
-    """Add a field to a job's steps, which may not exist yet."""
+def add_field(key: str, entry_id: str, field: str, text: str) -> Iterator[Command]:
+    """Yield the commands that add a field to a job's steps, which may be missing."""
     yield "HSETNX", key, field, text
     yield "HSETNX", key, "entry", entry_id
-    yield from keep(key, _NOTE_MS)
+    yield from keep(key, _NEW_HASH_MS)
 
 
 class Restart:
