@@ -10,6 +10,7 @@ import pytest
 
 from felixresp.client.step_format import IGNORE_UNDO, OVERRIDE
 from felixresp.tasks import ChildFailed, Retry, current_job
+from felixresp.tasks.steps.undos import Undos
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.steps.shop import Declined
 
@@ -164,6 +165,38 @@ def test_a_retry_excuses_the_same_report_in_branches_that_were_cut_off(run, shop
         await shop.ado("ship")
 
     shop.failures["query"], all_begun = 3, asyncio.Barrier(3)
+
+    assert run(flow) == ["retry", "done"]
+
+
+def test_a_cancelled_branch_stores_no_report_after_the_retry(run, shop, monkeypatch):
+    def store_late(undos, memory, step):
+        if step == "report 1":
+            is_storing.set()
+            assert may_store.wait(WAIT_S)
+        store(undos, memory, step)
+        stored.append(step)
+
+    async def send(item):
+        try:
+            shop.effect("query")
+        except Declined:
+            await current_job().astep(f"report {item}", asyncio.sleep, 0)
+            await asyncio.to_thread(is_storing.wait, WAIT_S)
+            raise Retry from None
+
+    async def flow(shop):
+        if current_job().attempt == 2:
+            may_store.set()
+            until(lambda: "report 1" in stored)
+        async with asyncio.TaskGroup() as group:
+            for item in range(2):
+                group.create_task(send(item))
+        await shop.ado("ship")
+
+    store, stored, is_storing, may_store = Undos.store, [], Event(), Event()
+    monkeypatch.setattr(Undos, "store", store_late)
+    shop.failures["query"] = 2
 
     assert run(flow) == ["retry", "done"]
 

@@ -55,8 +55,13 @@ async def _time_out_by_itself(work) -> None:
 
 @app.task(max_attempts=1)
 async def has_own_timeout(name: str) -> None:
+    await _time_out_by_itself(asyncio.to_thread(_sleep, name))
+
+
+@app.task(max_attempts=1)
+async def wraps_own_timeout(name: str) -> None:
     try:
-        await _time_out_by_itself(asyncio.to_thread(_sleep, name))
+        await has_own_timeout(name)
     except TimeoutError:
         raise ConnectionError from None
 

@@ -56,12 +56,21 @@ def test_endless_work_is_killed_before_the_keys_next_job(start_worker, client, k
     assert "was killed by" not in worker.log
 
 
-@pytest.mark.parametrize("task", [leftovers.has_own_timeout, leftovers.has_inner_loop])
-def test_a_timeout_of_the_task_itself_holds_the_key_too(start_worker, client, task):
+@pytest.mark.parametrize(
+    ("task", "error"),
+    [
+        (leftovers.has_own_timeout, "TimeoutError"),
+        (leftovers.has_inner_loop, "TimeoutError"),
+        (leftovers.wraps_own_timeout, "ConnectionError"),
+    ],
+)
+def test_a_timeout_of_the_task_itself_holds_the_key_too(
+    start_worker, client, task, error
+):
     _, successor = time_out(start_worker(), task)
 
     assert successor.result(WAIT_S)
-    assert dead_letters(client, 1)[0]["reason"].startswith(("Timeout", "Connection"))
+    assert dead_letters(client, 1)[0]["reason"].startswith(error)
 
 
 def test_a_job_that_catches_its_timeout_stays_successful(start_worker):
