@@ -56,4 +56,4 @@ class LongRuns:
             self._next_s[job] = earlier.get(job, 0)
             if limit_s and took_s >= max(limit_s, self._next_s[job]):
                 self._next_s[job] = 2 * took_s
-                process.ask_for_stack(LongRun(job.slot, label(job.delivery), took_s))
+                process.ask_for_stack(LongRun(job.place, label(job.delivery), took_s))

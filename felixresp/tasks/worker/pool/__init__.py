@@ -57,7 +57,7 @@ class Pool:
         self._options = options
         self._listener = listener
         self.slots = options.processes * options.concurrency
-        self.running = 0  # Jobs that have a slot.
+        self.job_count = 0  # Jobs that have a slot.
         self.app: ipc.Ready | None = None
         self.relay = RelayStatus()
 
@@ -101,7 +101,7 @@ class Pool:
 
     def free_slots(self) -> int:
         free = sum([process.free_slots for process in self._shared])
-        return min(free, self.slots - self.running)
+        return min(free, self.slots - self.job_count)
 
     def expects_free_slots(self) -> bool:
         """Tell whether a backlog's next poll had better wait for quick jobs to end."""
@@ -114,7 +114,7 @@ class Pool:
         self._assign_and_wake()
 
     def run(self, jobs: list[Assignment]) -> None:
-        self.running += len(jobs)
+        self.job_count += len(jobs)
         for job in jobs:
             if job.delivery.task in self._timed_tasks or _was_killed(job.delivery):
                 self._to_isolate.append(job)
@@ -129,9 +129,9 @@ class Pool:
             return codes.get(job.entry_id) if job.stream == stream else None
 
         for process in self._shared + self._isolated:
-            for slot, job in process.jobs.items():
+            for place, job in process.jobs.items():
                 if code := code_of(job.delivery):
-                    process.cancel(slot, kill=code == ipc.KILLED)
+                    process.cancel(place, kill=code == ipc.KILLED)
 
         for waiting in self._waiting, self._to_isolate:
             for job in list(waiting):
@@ -174,8 +174,8 @@ class Pool:
         return [
             (process, job, took_s)
             for process in self._shared + self._isolated
-            for slot, job in process.jobs.items()
-            if (took_s := process.untimed_s(slot)) >= least_s
+            for place, job in process.jobs.items()
+            if (took_s := process.untimed_s(place)) >= least_s
         ]
 
     def check(self) -> None:
@@ -259,11 +259,11 @@ class Pool:
                 process.assign(replace(self._to_isolate.popleft(), is_alone=True))
 
     def _give_back(self, job: Assignment, *, has_begun: bool = False) -> None:
-        self.running -= 1
+        self.job_count -= 1
         self._listener.nack(job, has_begun=has_begun)
 
     def _drop_cancelled(self, job: Assignment) -> None:
-        self.running -= 1
+        self.job_count -= 1
         self._listener.on_cancelled(job)
 
     def _isolate(self, job: Assignment, *, first: bool = False) -> None:
@@ -277,26 +277,26 @@ class Pool:
 
     def _on_report(self, process: Process, report: ipc.Report) -> None:
         if isinstance(report, ipc.Finished):
-            self.running -= 1
-            job = process.release(report.slot)
+            self.job_count -= 1
+            job = process.release(report.place)
             self._quick_jobs.note_end(job, report)
             self._listener.on_finished(job, report)
             if not (self._waiting or self._to_isolate or process.is_recycled):
                 return
         elif isinstance(report, ipc.Failed):
-            process.failed[report.report.slot] = report.report
+            process.failed[report.report.place] = report.report
             return
         elif isinstance(report, ipc.Isolate):
-            self._timed_tasks.add(process.jobs[report.slot].delivery.task)
-            self._isolate(process.release(report.slot))
+            self._timed_tasks.add(process.jobs[report.place].delivery.task)
+            self._isolate(process.release(report.place))
         elif isinstance(report, ipc.Overdue) and report.is_abandoned:
             self._on_abandoned(process, report)
         elif isinstance(report, ipc.Overdue):
-            process.kill_overdue(report.slot, report.stack)
+            process.kill_overdue(report.place, report.stack)
         elif isinstance(report, ipc.LongRun):
             log_long_run(report)
         elif isinstance(report, ipc.CutShort):
-            process.kill_leftovers(report.slot)
+            process.kill_leftovers(report.place)
         elif isinstance(report, ipc.Recycle):
             process.recycle(report.reason)
         elif isinstance(report, RelayReport):
@@ -321,19 +321,19 @@ class Pool:
 
     def _on_abandoned(self, process: Process, report: ipc.Overdue) -> None:
         process.recycle("an async job has ignored its cancellation")
-        if report.slot in process.failed:
-            self._finish_without_hooks(process, report.slot)
+        if report.place in process.failed:
+            self._finish_without_hooks(process, report.place)
         else:
             note = f"It ignored its cancellation. Stack:\n{report.stack}"
-            self._isolate(process.timeout_of(report.slot, note))
-            process.release(report.slot)
+            self._isolate(process.timeout_of(report.place, note))
+            process.release(report.place)
 
-    def _finish_without_hooks(self, process: Process, slot: int) -> None:
-        report = process.failed[slot]
-        job = process.release(slot)
+    def _finish_without_hooks(self, process: Process, place: int) -> None:
+        report = process.failed[place]
+        job = process.release(place)
         text = "%s failed (%s), and its failure hooks were cut short"
         log.error(text, label(job.delivery), report.outcome)
-        self.running -= 1
+        self.job_count -= 1
         self._listener.on_finished(job, report)
 
     def _take_over_jobs(self, process: Process, how: str) -> None:
@@ -342,8 +342,8 @@ class Pool:
         A job is blamed for the end only if it was alone in the process.
         """
         culprit = process.culprit(how)
-        for slot in list(process.failed):
-            self._finish_without_hooks(process, slot)
+        for place in list(process.failed):
+            self._finish_without_hooks(process, place)
 
         if culprit:
             (job,) = process.jobs.values()
@@ -353,8 +353,8 @@ class Pool:
             else:
                 self._isolate(culprit, first=True)
         elif self._is_closed.is_set():
-            for slot, job in process.jobs.items():
-                has_begun = process.has_begun(slot)
+            for place, job in process.jobs.items():
+                has_begun = process.has_begun(place)
                 if has_begun and not job.is_cancelled:
                     text = "%s was interrupted by the shutdown, and will run again"
                     log.warning(text, label(job.delivery))
@@ -396,7 +396,7 @@ class Pool:
 
     def _oom_candidates(self) -> dict[int, Process]:
         """Return what ``--oom-guard`` may kill: nothing while no job runs."""
-        processes = self._shared + self._isolated if self.running else []
+        processes = self._shared + self._isolated if self.job_count else []
         return {pid: process for process in processes if (pid := process.pid)}
 
     def _start(self, processes: list[Process]) -> None:

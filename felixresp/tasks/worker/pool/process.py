@@ -48,8 +48,8 @@ class Process:
         self._on_report = on_report
         # An isolated process runs one job at a time, and only on demand.
         self.is_isolated = is_isolated
-        self.jobs: dict[int, ipc.Assignment] = {}  # By slot.
-        # The outcomes of the jobs that are running their failure hooks, by slot.
+        self.jobs: dict[int, ipc.Assignment] = {}  # By place.
+        # The outcomes of the jobs that are running their failure hooks, by place.
         self.failed: dict[int, ipc.Finished] = {}
 
         self.has_loaded = False
@@ -73,9 +73,9 @@ class Process:
         self._free = list(range(1 if is_isolated else options.concurrency))
         self._unsent: list[ipc.Assignment] = []
         self._overdue: dict[int, str] = {}
-        # The reports that the process holds back while their jobs' work runs, by slot.
+        # The reports that the process holds back while their jobs' work runs, by place.
         self._held: dict[int, ipc.Finished | ipc.Overdue] = {}
-        # By slot of a killed or held job: the time from which only ending the process
+        # By place of a killed or held job: the time from which only ending the process
         # can stop it.
         self._stuck_from: dict[int, float] = {}
 
@@ -139,10 +139,10 @@ class Process:
         return f"process {self._process.pid}" if self._process else "a process"
 
     def assign(self, job: ipc.Assignment) -> None:
-        slot = job.slot = self._free.pop()
-        self.jobs[slot] = job
-        self._activity.began[slot] = 0
-        self._activity.cancel[slot] = 0
+        place = job.place = self._free.pop()
+        self.jobs[place] = job
+        self._activity.began[place] = 0
+        self._activity.cancel[place] = 0
         self._unsent.append(job)
         self._is_lent = job.is_alone
         self._jobs_left -= 1
@@ -164,22 +164,22 @@ class Process:
             for report in report_pipe.read(self._pipe_fd):
                 self._on_report(self, report)
 
-    def release(self, slot: int) -> ipc.Assignment:
-        self._free.append(slot)
-        self.failed.pop(slot, None)
-        self._held.pop(slot, None)
-        self._stuck_from.pop(slot, None)
+    def release(self, place: int) -> ipc.Assignment:
+        self._free.append(place)
+        self.failed.pop(place, None)
+        self._held.pop(place, None)
+        self._stuck_from.pop(place, None)
         self.idle_since = time.monotonic()
         self._is_lent = False
-        return self.jobs.pop(slot)
+        return self.jobs.pop(place)
 
-    def cancel(self, slot: int, *, kill: bool) -> None:
+    def cancel(self, place: int, *, kill: bool) -> None:
         """Tell the job's watchdog that the job is cancelled."""
-        self.jobs[slot].is_cancelled = True
+        self.jobs[place].is_cancelled = True
         if kill:
-            self._stuck_from.setdefault(slot, time.monotonic() + _KILL_S)
-        is_killed = slot in self._stuck_from
-        self._activity.cancel[slot] = ipc.KILLED if is_killed else ipc.CANCELLED
+            self._stuck_from.setdefault(place, time.monotonic() + _KILL_S)
+        is_killed = place in self._stuck_from
+        self._activity.cancel[place] = ipc.KILLED if is_killed else ipc.CANCELLED
 
     def recycle(self, reason: str) -> None:
         if not self.is_recycled and self.is_ready:
@@ -214,14 +214,14 @@ class Process:
         self.kill()
         await self._has_exited.wait()
 
-    def has_begun(self, slot: int) -> bool:
-        return bool(self._activity.began[slot])
+    def has_begun(self, place: int) -> bool:
+        return bool(self._activity.began[place])
 
-    def untimed_s(self, slot: int) -> float:
+    def untimed_s(self, place: int) -> float:
         """Return how long a job has run; 0 if it has a timeout, or has not begun."""
-        if not self.has_begun(slot) or self._activity.timeout[slot] < math.inf:
+        if not self.has_begun(place) or self._activity.timeout[place] < math.inf:
             return 0
-        return time.monotonic() - self._activity.began[slot]
+        return time.monotonic() - self._activity.began[place]
 
     def ask_for_stack(self, run: ipc.LongRun) -> None:
         """Have the job logged with its stack, or without if no answer can come."""
@@ -230,34 +230,34 @@ class Process:
         else:
             self.tell(run)
 
-    def timeout_of(self, slot: int, note: str) -> ipc.Assignment:
-        error = timed_out(self._activity.timeout[slot])
+    def timeout_of(self, place: int, note: str) -> ipc.Assignment:
+        error = timed_out(self._activity.timeout[place])
         error.add_note(note)
-        return self._with_error(slot, error)
+        return self._with_error(place, error)
 
     def culprit(self, how: str) -> ipc.Assignment | None:
         """Return the job that has ended this process, with its error, if certain."""
         if len(self.jobs) != 1 or self.failed:
             return None
-        (slot,) = self.jobs
-        if slot in self._overdue:
-            return self.timeout_of(slot, f"{KILLED} {self._overdue[slot]}")
+        (place,) = self.jobs
+        if place in self._overdue:
+            return self.timeout_of(place, f"{KILLED} {self._overdue[place]}")
         is_alone = self.is_isolated or self._is_lent or self._options.concurrency == 1
-        if self._overdue or self.is_ending or not (is_alone or self.has_begun(slot)):
+        if self._overdue or self.is_ending or not (is_alone or self.has_begun(place)):
             return None
-        return self._with_error(slot, WorkerLost(f"the job's process {how}"))
+        return self._with_error(place, WorkerLost(f"the job's process {how}"))
 
     @property
     def is_overdue(self) -> bool:
         return bool(self._overdue)
 
-    def kill_overdue(self, slot: int, stack: str) -> None:
-        if slot in self._stuck_from:
-            self._stuck_from[slot] = 0
-        # The job may have ended meanwhile, and its slot be in use again.
-        has_begun = slot in self.jobs and self.has_begun(slot)
-        if has_begun and self._activity.late_s(slot, time.monotonic()) > 0:
-            self._overdue.setdefault(slot, f"Stack (most recent call last):\n{stack}")
+    def kill_overdue(self, place: int, stack: str) -> None:
+        if place in self._stuck_from:
+            self._stuck_from[place] = 0
+        # The job may have ended meanwhile, and its place be in use again.
+        has_begun = place in self.jobs and self.has_begun(place)
+        if has_begun and self._activity.late_s(place, time.monotonic()) > 0:
+            self._overdue.setdefault(place, f"Stack (most recent call last):\n{stack}")
             self.kill()
 
     def check(self) -> None:
@@ -275,14 +275,14 @@ class Process:
 
         begun = list(filter(self.has_begun, self.jobs))
         grace_s = _FROZEN_GRACE_S if len(self.jobs) > 1 else 0
-        late = [slot for slot in begun if activity.late_s(slot, now) > grace_s]
-        if late and (late == begun or any(activity.has_loop[slot] for slot in late)):
+        late = [place for place in begun if activity.late_s(place, now) > grace_s]
+        if late and (late == begun or any(activity.has_loop[place] for place in late)):
             self._overdue = dict.fromkeys(late, "A call into C was holding the GIL.")
             self.kill()
 
-    def kill_leftovers(self, slot: int) -> None:
+    def kill_leftovers(self, place: int) -> None:
         """End what a held job has started, as soon as that harms no other job."""
-        self._stuck_from[slot] = 0
+        self._stuck_from[place] = 0
         self._has_leftovers = True
         self.kill_if_only_stuck()
 
@@ -323,10 +323,10 @@ class Process:
             os.close(self._pipe_fd)
             self._pipe_fd = None
 
-    def _with_error(self, slot: int, error: Exception) -> ipc.Assignment:
-        began = self._activity.began[slot]
+    def _with_error(self, place: int, error: Exception) -> ipc.Assignment:
+        began = self._activity.began[place]
         took_s = time.monotonic() - began if began else 0
-        return replace(self.jobs[slot], error=error, took_s=took_s)
+        return replace(self.jobs[place], error=error, took_s=took_s)
 
     def _kill_late(self) -> None:
         if self.is_ready:
@@ -346,7 +346,7 @@ class Process:
                     if report == ipc.COLLECT:
                         self.collect()
                     elif isinstance(report, ipc.Held):
-                        self._held[report.report.slot] = report.report
+                        self._held[report.report.place] = report.report
                     else:
                         self._pass_on(report)
 
