@@ -16,14 +16,14 @@ from felixresp.worker.failures import warn
 
 _UNTIL_RESUMED = -1
 _NO_LIMITS = "0:0"
-_SETTING = "key-rules"
+SETTING = "key-rules"
 _NOT_COPIED = "%s: cannot copy the pauses and limits of keys to %s; set them again: %s"
 
 
 def _read(*streams: str) -> RoundTrips[list[str | None]]:
     """Return each stream's rules; None if it has no group."""
-    replies = yield [("XGROUP", "CONFIG", "GET", s, GROUP, _SETTING) for s in streams]
-    return [fields_of(reply).get(_SETTING) for reply in replies]
+    replies = yield [("XGROUP", "CONFIG", "GET", s, GROUP, SETTING) for s in streams]
+    return [fields_of(reply).get(SETTING) for reply in replies]
 
 
 def timed_pauses(stream: str) -> RoundTrips[list[tuple[bytes, int]]]:
@@ -31,6 +31,11 @@ def timed_pauses(stream: str) -> RoundTrips[list[tuple[bytes, int]]]:
     (rules,) = yield from _read(stream)
     words = [word.split(":") for word in (rules or "").split()]
     return [(unquote_to_bytes(name), int(ms)) for name, ms, *_ in words if int(ms) > 0]
+
+
+def limits_a_key(rules: str) -> bool:
+    """Tell whether the setting has a rule that is more than a pause."""
+    return not all(word.endswith(f":{_NO_LIMITS}") for word in rules.split())
 
 
 def inherit_rules(queue: Queue, streams: Sequence[str]) -> RoundTrips[None]:
@@ -61,7 +66,7 @@ def _add_rules(stream: str, own: str, more: str) -> RoundTrips[Exception | None]
     merged = _merged(own, more)
     if merged == own:
         return None
-    (reply,) = yield [("XGROUP", "CONFIG", "SET", stream, GROUP, _SETTING, merged)]
+    (reply,) = yield [("XGROUP", "CONFIG", "SET", stream, GROUP, SETTING, merged)]
     return reply if isinstance(reply, Exception) else None
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from felixresp.tasks.execution import Delivery, Settlement
 from felixresp.tasks.worker.options import Options
+from felixresp.tasks.worker.prefetch import Prefetch
 from felixresp.tasks.worker.starvation import MinimumDelays
 from felixresp.tasks.worker.supervisor import Supervisor
 from tests.support.waiting import WAIT_S, until
@@ -68,12 +69,13 @@ def test_a_backlog_that_gets_an_eighth_lengthens_no_delay(delay_after):
 def test_a_poll_blocks_only_after_one_has_found_a_free_slot():
     blocks = []
 
-    async def poll(_count, *, block):
+    async def poll(_count, *, block, **_):
         blocks.append(block)
         return []
 
     supervisor = Supervisor(Options("shop"))
-    supervisor._claims["calls"] = SimpleNamespace(held=0, poll=poll)
+    supervisor._claims["calls"] = SimpleNamespace(held=0, poll=poll, is_limited=None)
+    supervisor._prefetch["calls"] = Prefetch(0, {})
     supervisor._minimum_delays.by_stream["calls"] = 5
 
     for _ in range(2):

@@ -22,11 +22,13 @@ from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.job_log import label, log_long_run
 from felixresp.tasks.worker.options import Options, log
+from felixresp.tasks.worker.pool import placement
 from felixresp.tasks.worker.pool.memory import MemoryBudget
 from felixresp.tasks.worker.pool.oom_guard import guard_memory
 from felixresp.tasks.worker.pool.preload import Preloader
 from felixresp.tasks.worker.pool.process import KILLED, Process
-from felixresp.tasks.worker.pool.quick_jobs import QuickJobs, takes_batches
+from felixresp.tasks.worker.pool.quick_jobs import QuickJobs
+from felixresp.tasks.worker.pool.waiting import WaitingJobs
 
 _RESTART_S = 1.0  # The shortest time from a process's start to its successor's.
 _FAILED_START_S = 5.0
@@ -36,12 +38,16 @@ _IDLE_S = 300.0  # An isolated process ends after being idle for this long.
 # limit is kept for connections.
 _FILES_EACH = 6
 _STARTING_MAX = min(os.cpu_count() or 1, 8)
+# The next poll goes out when this share of the prefetched jobs is left.
+_REFILL_SHARE = 0.6
 
 
 class PoolListener(Protocol):
     def on_finished(self, job: Assignment, report: ipc.Finished) -> None: ...
 
     def nack(self, job: Assignment, *, has_begun: bool = False) -> None: ...
+
+    def on_taken_back(self, job: Assignment) -> None: ...
 
     def on_cancelled(self, job: Assignment) -> None: ...
 
@@ -57,21 +63,25 @@ class Pool:
         self._options = options
         self._listener = listener
         self.slots = options.processes * options.concurrency
-        self.job_count = 0  # Jobs that have a slot.
+        self.job_count = 0  # Jobs that have a slot, or are prefetched.
         self.app: ipc.Ready | None = None
         self.relay = RelayStatus()
 
-        self._quick_jobs = QuickJobs(options.concurrency, self._on_quick_jobs_overdue)
         self._preloader = Preloader(options) if options.preload else None
         self._memory = MemoryBudget(self._preloader)
         self._guard: asyncio.Task[None] | None = None
 
         self._shared: list[Process] = []
         self._isolated: list[Process] = []
-        self._waiting: deque[Assignment] = deque()
+        # These two queues have the jobs that are not assigned to a process yet.
+        self._to_share: deque[Assignment] = deque()
         # With a concurrency of 1, every job is alone anyway.
-        self._to_isolate = deque() if options.concurrency > 1 else self._waiting
+        self._to_isolate = deque() if options.concurrency > 1 else self._to_share
         self._timed_tasks: set[str] = set()  # The plain tasks that have a timeout.
+
+        self._quick_jobs = QuickJobs(self._all, listener.on_free_slot)
+        queues = self._to_share, self._to_isolate
+        self._waiting = WaitingJobs(self._all, queues, self._take_back)
 
         # When a process last loaded the application, or none needed to.
         self._loaded_at = time.monotonic()
@@ -85,7 +95,7 @@ class Pool:
 
     @property
     def processes(self) -> list[Process]:
-        return [one for one in self._shared + self._isolated if one.is_ready]
+        return [one for one in self._all() if one.is_ready]
 
     @property
     def has_process(self) -> bool:
@@ -97,15 +107,21 @@ class Pool:
         """Tell whether this may be a process whose exit status the pool awaits."""
         if self._preloader and self._preloader.pid == pid:
             return True
-        return any(each.may_have_pid(pid) for each in self._shared + self._isolated)
+        return any(each.may_have_pid(pid) for each in self._all())
 
-    def free_slots(self) -> int:
-        free = sum([process.free_slots for process in self._shared])
-        return min(free, self.slots - self.job_count)
+    def room(self, prefetch: int = 0) -> int:
+        """Return how many jobs to claim, if ``prefetch`` may wait for a slot."""
+        unclaimed = self.slots - self.job_count
+        # A job without a process gets a slot only if no further jobs overtake it.
+        may_prefetch = prefetch and not (self._to_share or self._to_isolate)
+        if may_prefetch and any(process.takes_jobs for process in self._shared):
+            return unclaimed + prefetch
+        return min(sum([process.free_slots for process in self._shared]), unclaimed)
 
-    def expects_free_slots(self) -> bool:
-        """Tell whether a backlog's next poll had better wait for quick jobs to end."""
-        return self._quick_jobs.are_running
+    def expects_room(self, prefetch: int) -> bool:
+        """Tell whether a backlog's next poll had better wait for more jobs to end."""
+        in_slots = 0 if self._quick_jobs.are_running else self.slots
+        return self.job_count > in_slots + prefetch * _REFILL_SHARE
 
     def open(self, tasks: asyncio.TaskGroup) -> None:
         self._tasks = tasks
@@ -119,8 +135,10 @@ class Pool:
             if job.delivery.task in self._timed_tasks or _was_killed(job.delivery):
                 self._to_isolate.append(job)
             else:
-                self._waiting.append(job)
+                self._to_share.append(job)
         self._assign()
+        if jobs and jobs[0].is_prefetched:
+            self._waiting.watch()
 
     def cancel(self, stream: str, codes: Mapping[str, int]) -> None:
         """Pass on a heartbeat's CANCELLED or KILLED, by entry ID."""
@@ -128,19 +146,22 @@ class Pool:
         def code_of(job: Delivery) -> int | None:
             return codes.get(job.entry_id) if job.stream == stream else None
 
-        for process in self._shared + self._isolated:
+        for process in self._all():
             for place, job in process.jobs.items():
                 if code := code_of(job.delivery):
                     process.cancel(place, kill=code == ipc.KILLED)
+        self._waiting.watch()
 
-        for waiting in self._waiting, self._to_isolate:
-            for job in list(waiting):
+        for queue in self._to_share, self._to_isolate:
+            for job in list(queue):
                 if code_of(job.delivery):
-                    waiting.remove(job)
+                    queue.remove(job)
                     self._drop_cancelled(job)
 
     def announce_shutdown(self) -> None:
         self._is_draining = True
+        self._waiting.take_back_all()
+
         # Nack the jobs with a timeout that still wait for a process, so that another
         # worker can start them now.
         for _ in range(len(self._to_isolate)):
@@ -159,7 +180,7 @@ class Pool:
             self._guard.cancel()
         if self._preloader:
             self._preloader.close()
-        for process in self._shared + self._isolated:
+        for process in self._all():
             process.end()
         self._assign()
 
@@ -173,7 +194,7 @@ class Pool:
         each with its process and its running time."""
         return [
             (process, job, took_s)
-            for process in self._shared + self._isolated
+            for process in self._all()
             for place, job in process.jobs.items()
             if (took_s := process.untimed_s(place)) >= least_s
         ]
@@ -185,7 +206,7 @@ class Pool:
         # An isolated process may hold a port or memory that a shared one needs to
         # start.
         is_in_the_way = now - self._loaded_at > 2 * _FAILED_START_S
-        for process in self._shared + self._isolated:
+        for process in self._all():
             process.collect()
             process.check()
             process.kill_if_only_stuck()
@@ -209,54 +230,65 @@ class Pool:
     def _assign(self) -> None:
         """Assign the waiting jobs, and start the processes that are missing."""
         if self._is_closed.is_set():
-            for waiting in self._waiting, self._to_isolate:
-                while waiting:
-                    self._give_back(waiting.popleft())
+            for queue in self._to_share, self._to_isolate:
+                while queue:
+                    self._give_back(queue.popleft())
 
         if self._cannot_isolate:
             self._lend_shared_processes()
-        self._fill(self._shared, self._waiting)
+        has_isolated_jobs = self._to_isolate and self._to_isolate is not self._to_share
+        if self._to_share:
+            # Prefetched jobs could take every slot, so leave some for isolated jobs.
+            unused = self._unused_slots()
+            kept = min(len(self._to_isolate), unused // 2) if has_isolated_jobs else 0
+            self._place(self._to_share, self._shared, unused - kept)
 
-        if self._waiting or not (self._is_draining or self._is_closed.is_set()):
+        if self._to_share or not (self._is_draining or self._is_closed.is_set()):
             serving = sum(not process.is_recycled for process in self._shared)
             for _ in range(self._options.processes - serving):
                 self._start(self._shared)
 
-        if self._to_isolate and self._to_isolate is not self._waiting:
-            self._fill(self._isolated, self._to_isolate)
-            while self._needs_isolated_process():
+        if has_isolated_jobs:
+            slow = self._place(self._to_isolate, self._isolated, self._unused_slots())
+            wanted = min(len(self._to_isolate) + slow, self._unused_slots())
+            while self._needs_isolated_process(wanted):
                 self._start(self._isolated)
 
-    def _fill(self, processes: list[Process], jobs: deque[Assignment]) -> None:
-        """Assign each job to the first process with the most free slots."""
-        free = {process: process.free_slots for process in processes}
-        may_batch = set(filter(takes_batches, processes))
-        while jobs and any(free.values()):
-            process = max(free, key=free.__getitem__)
-            job = jobs.popleft()
-            if process in may_batch:
-                self._quick_jobs.note_start(job)
-            else:
-                job.is_quick = False
-            process.assign(job)
-            free[process] = process.free_slots
+    def _unused_slots(self) -> int:
+        processes = self._all()
+        return self.slots - sum([process.used_slots for process in processes])
 
-        for process in processes:
-            process.flush()
-
-    def _on_quick_jobs_overdue(self) -> None:
-        """End a batch that is taking too long: give each waiting job its own thread."""
-        for process in self._shared:
-            process.collect()
-            if len(process.jobs) > 1:
-                process.tell(ipc.START_WAITING)
-        self._listener.on_free_slot()
+    def _place(
+        self, jobs: deque[Assignment], processes: list[Process], slots: int
+    ) -> int:
+        return placement.place(jobs, processes, slots, self._quick_jobs)
 
     def _lend_shared_processes(self) -> None:
         """Let idle shared processes each run one job that must run alone."""
         for process in self._shared:
             if self._to_isolate and process.free_slots and not process.jobs:
+                process.grant_slot()
                 process.assign(replace(self._to_isolate.popleft(), is_alone=True))
+                process.flush()
+
+    def _release(self, process: Process, place: int) -> Assignment:
+        job = process.release(place)
+        self._quick_jobs.forget(job)
+        return job
+
+    def _take_back(self, jobs: list[Assignment], process: Process | None) -> None:
+        """Give back jobs that have not started, or end them if they are cancelled."""
+        for job in jobs:
+            if process:
+                self._release(process, job.place)
+            if job.is_cancelled:
+                self._drop_cancelled(job)
+            else:
+                self.job_count -= 1
+                self._listener.on_taken_back(job)
+
+        if process and process.is_ready and process.is_recycled and not process.jobs:
+            process.end()
 
     def _give_back(self, job: Assignment, *, has_begun: bool = False) -> None:
         self.job_count -= 1
@@ -268,6 +300,7 @@ class Pool:
 
     def _isolate(self, job: Assignment, *, first: bool = False) -> None:
         """Start a job again, in a process of its own."""
+        job.is_prefetched = False  # Other jobs must not wait in that process.
         if job.is_cancelled:
             self._drop_cancelled(job)
         elif first:
@@ -278,17 +311,16 @@ class Pool:
     def _on_report(self, process: Process, report: ipc.Report) -> None:
         if isinstance(report, ipc.Finished):
             self.job_count -= 1
-            job = process.release(report.place)
-            self._quick_jobs.note_end(job, report)
+            job = self._release(process, report.place)
+            self._quick_jobs.note_end(report)
             self._listener.on_finished(job, report)
-            if not (self._waiting or self._to_isolate or process.is_recycled):
+            if not (self._to_share or self._to_isolate or process.is_recycled):
                 return
         elif isinstance(report, ipc.Failed):
             process.failed[report.report.place] = report.report
             return
         elif isinstance(report, ipc.Isolate):
-            self._timed_tasks.add(process.jobs[report.place].delivery.task)
-            self._isolate(process.release(report.place))
+            self._on_timed_task(self._release(process, report.place))
         elif isinstance(report, ipc.Overdue) and report.is_abandoned:
             self._on_abandoned(process, report)
         elif isinstance(report, ipc.Overdue):
@@ -299,6 +331,7 @@ class Pool:
             process.kill_leftovers(report.place)
         elif isinstance(report, ipc.Recycle):
             process.recycle(report.reason)
+            process.revoke_waiting()
         elif isinstance(report, RelayReport):
             self.relay.note(report)
         else:
@@ -319,6 +352,13 @@ class Pool:
         if self._is_draining:
             process.tell(ipc.SHUTDOWN)
 
+    def _on_timed_task(self, job: Assignment) -> None:
+        self._timed_tasks.add(job.delivery.task)
+        if job.is_prefetched:
+            self._take_back([job], None)
+        else:
+            self._isolate(job)
+
     def _on_abandoned(self, process: Process, report: ipc.Overdue) -> None:
         process.recycle("an async job has ignored its cancellation")
         if report.place in process.failed:
@@ -326,11 +366,11 @@ class Pool:
         else:
             note = f"It ignored its cancellation. Stack:\n{report.stack}"
             self._isolate(process.timeout_of(report.place, note))
-            process.release(report.place)
+            self._release(process, report.place)
 
     def _finish_without_hooks(self, process: Process, place: int) -> None:
         report = process.failed[place]
-        job = process.release(place)
+        job = self._release(process, place)
         text = "%s failed (%s), and its failure hooks were cut short"
         log.error(text, label(job.delivery), report.outcome)
         self.job_count -= 1
@@ -369,18 +409,23 @@ class Pool:
                     log.warning(text, label(job.delivery), how)
                 self._isolate(job)
 
-        process.jobs.clear()
+        for place in list(process.jobs):
+            self._release(process, place)
 
     # --- processes
+
+    def _all(self) -> list[Process]:
+        return self._shared + self._isolated
 
     def _assign_and_wake(self) -> None:
         self._assign()
         self._listener.on_free_slot()
 
-    def _needs_isolated_process(self) -> bool:
+    def _needs_isolated_process(self, wanted: int) -> bool:
+        """Tell whether to start one more, if ``wanted`` jobs could use one."""
         usable = [process for process in self._isolated if not process.is_recycled]
         starting = sum(not process.has_loaded for process in usable)
-        if starting >= min(len(self._to_isolate), _STARTING_MAX):
+        if starting >= min(wanted, _STARTING_MAX):
             return False
 
         has_memory = self._memory.allows(self.processes, starting + 1)
@@ -396,7 +441,7 @@ class Pool:
 
     def _oom_candidates(self) -> dict[int, Process]:
         """Return what ``--oom-guard`` may kill: nothing while no job runs."""
-        processes = self._shared + self._isolated if self.job_count else []
+        processes = self._all() if self.job_count else []
         return {pid: process for process in processes if (pid := process.pid)}
 
     def _start(self, processes: list[Process]) -> None:
@@ -412,6 +457,7 @@ class Pool:
     async def _run_process(self, processes: list[Process], process: Process) -> None:
         """Run a process until it ends, then deal with its jobs and replace it."""
         how = await process.run()
+        self._take_back(process.untouched_jobs(), process)
         if len(process.jobs) > 1 and not process.is_ending:
             # These jobs will start again, so first learn which of them are cancelled.
             await self._listener.check_for_cancels(list(process.jobs.values()))

@@ -9,9 +9,10 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from itertools import count
 
 from felixresp.system.memory_file import file_in_memory
 from felixresp.tasks.errors import WorkerLost, timed_out
@@ -32,6 +33,9 @@ _KILL_S = 5.0  # How long a process gets to end a killed job by itself.
 # The longest wait for a killed group, in which zombies stay if nobody reaps them.
 _GROUP_EXIT_S = 1.0
 _GROUP_POLL_S = 0.01
+# A revoked job is taken back only after this time, in which the process's last write to
+# the shared memory has become visible.
+_VISIBLE_S = 0.001
 
 
 class Process:
@@ -70,7 +74,16 @@ class Process:
         self._has_leftovers = False  # A stuck job may have left subprocesses.
         self._jobs_left = options.max_jobs or math.inf
 
-        self._free = list(range(1 if is_isolated else options.concurrency))
+        self._slots = 1 if is_isolated else options.concurrency
+        self.used_slots = 0  # Its further jobs wait for one of these slots.
+        self.quiet_reports = 0  # Those from the pipe, since QuickJobs last looked.
+        self._free_places = list(range(self._slots + ipc.WAITING_MAX))
+        self._tickets = count(1)
+        # When each job was revoked that is not taken back yet, by place.
+        self._revoked_at: dict[int, float] = {}
+        # When jobs were revoked for waiting too long; 0 once it has sent a report.
+        self._stalled_at = 0.0
+
         self._unsent: list[ipc.Assignment] = []
         self._overdue: dict[int, str] = {}
         # The reports that the process holds back while their jobs' work runs, by place.
@@ -80,10 +93,19 @@ class Process:
         self._stuck_from: dict[int, float] = {}
 
     @property
-    def free_slots(self) -> int:
+    def takes_jobs(self) -> bool:
         if not self.is_ready or self._is_frozen or self.is_recycled or self._is_lent:
-            return 0
-        return len(self._free)
+            return False
+        # A process that has let jobs wait too long must first show that it is running.
+        return bool(self._free_places) and self._activity.tick[0] > self._stalled_at
+
+    @property
+    def free_slots(self) -> int:
+        return self._slots - self.used_slots if self.takes_jobs else 0
+
+    @property
+    def has_waiting_jobs(self) -> bool:
+        return len(self.jobs) > self.used_slots
 
     @property
     def resident_bytes(self) -> float:
@@ -106,10 +128,6 @@ class Process:
         except OSError as error:
             self._close_pipe()
             return f"cannot be started: {error}"
-        # Only quick jobs use the pipe, and an isolated process gets none. Close it,
-        # since the limit on descriptors restricts the number of such processes.
-        if self.is_isolated:
-            self._close_pipe()
         reading = asyncio.create_task(self._read())
         if self._is_killed:  # kill() was called while it was starting.
             self.kill()
@@ -138,11 +156,19 @@ class Process:
     def __str__(self) -> str:
         return f"process {self._process.pid}" if self._process else "a process"
 
+    def grant_slot(self) -> None:
+        """Let it run one more job at once, until it has no job for that slot."""
+        self.used_slots += 1
+        self._activity.granted_slots[0] = self.used_slots
+
     def assign(self, job: ipc.Assignment) -> None:
-        place = job.place = self._free.pop()
+        place = job.place = self._free_places.pop()
         self.jobs[place] = job
-        self._activity.began[place] = 0
-        self._activity.cancel[place] = 0
+        job.jobs_per_slot = len(self.jobs) / self.used_slots
+
+        activity = self._activity
+        activity.offered[place] = job.ticket = next(self._tickets)
+        activity.began[place] = activity.cancel[place] = 0
         self._unsent.append(job)
         self._is_lent = job.is_alone
         self._jobs_left -= 1
@@ -162,20 +188,66 @@ class Process:
         is_dying = self._is_killed and not self._has_exited.is_set()
         if self.jobs and self._pipe_fd is not None and not is_dying:
             for report in report_pipe.read(self._pipe_fd):
+                self.quiet_reports += 1
                 self._on_report(self, report)
 
     def release(self, place: int) -> ipc.Assignment:
-        self._free.append(place)
+        job = self.jobs.pop(place)
+        self._free_places.append(place)
+        if self.used_slots > len(self.jobs):
+            self._activity.granted_slots[0] = self.used_slots = len(self.jobs)
+
         self.failed.pop(place, None)
         self._held.pop(place, None)
         self._stuck_from.pop(place, None)
+        self._revoked_at.pop(place, None)
         self.idle_since = time.monotonic()
         self._is_lent = False
-        return self.jobs.pop(place)
+        return job
+
+    # --- jobs that have not started
+
+    def waiting_jobs(self) -> Iterator[ipc.Assignment]:
+        """Yield the prefetched jobs that it has not taken, the oldest first."""
+        for job in self.jobs.values():
+            if job.is_prefetched and not self._activity.is_taken(job):
+                yield job
+
+    def revoke(self, job: ipc.Assignment) -> None:
+        """Keep it from starting the job, unless it is just taking it."""
+        self._activity.offered[job.place] = 0
+        self._revoked_at.setdefault(job.place, time.monotonic())
+
+    def revoke_waiting(self) -> None:
+        self._stalled_at = time.monotonic()
+        for job in self.waiting_jobs():
+            self.revoke(job)
+
+    @property
+    def has_revoked_jobs(self) -> bool:
+        return bool(self._revoked_at)
+
+    def revoked_jobs(self) -> list[ipc.Assignment]:
+        """Return the revoked jobs that it will certainly not start."""
+        visible_until = time.monotonic() - _VISIBLE_S
+        places = [place for place, at in self._revoked_at.items() if at < visible_until]
+        jobs = [self.jobs[place] for place in places]
+        return [job for job in jobs if not self._activity.is_taken(job)]
+
+    def untouched_jobs(self) -> list[ipc.Assignment]:
+        """Return the waiting jobs that cannot be why it has ended."""
+        decoding = self._activity.decoding[0] if self.jobs else 0
+        return [job for job in self.waiting_jobs() if job.ticket != decoding]
+
+    # --- ending jobs, and the process
 
     def cancel(self, place: int, *, kill: bool) -> None:
-        """Tell the job's watchdog that the job is cancelled."""
-        self.jobs[place].is_cancelled = True
+        """Revoke a cancelled job, or tell its watchdog if it has started."""
+        job = self.jobs[place]
+        job.is_cancelled = True
+        if not self._activity.is_taken(job):
+            self.revoke(job)
+
         if kill:
             self._stuck_from.setdefault(place, time.monotonic() + _KILL_S)
         is_killed = place in self._stuck_from
@@ -301,7 +373,7 @@ class Process:
             self.kill()
 
     async def _start(self) -> asyncio.subprocess.Process | Fork:
-        slots = len(self._free)
+        slots = self._slots
         self._socket, theirs = socket.socketpair()
         self._pipe_fd, their_pipe_fd = os.pipe()
         os.set_blocking(self._pipe_fd, False)
@@ -351,6 +423,7 @@ class Process:
                         self._pass_on(report)
 
     def _pass_on(self, report: ipc.Report) -> None:
+        self._stalled_at = 0
         if isinstance(report, ipc.Ready) and self._process:
             self.has_loaded = True
             self.is_ready = self._process.returncode is None

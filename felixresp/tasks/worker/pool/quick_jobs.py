@@ -1,12 +1,11 @@
 """The fast path for jobs that take less time than it costs to hand them over.
 
-A backlog of such jobs moves in batches. Each process runs its share in one thread, and
-wakes the supervisor once (``report_pipe``). The next poll waits for the whole batch, so
-that one round trip and one fsync settle it and fill all slots again. Nothing is claimed
-ahead.
+Each process runs such jobs in one thread, and reports them without waking the
+supervisor (``report_pipe``), which collects the reports every few milliseconds. So one
+round trip and one fsync settle many jobs, and claim the next ones.
 
 Which jobs are quick is a guess from their task's recent jobs. A wrong guess costs a few
-milliseconds: then polls resume, and each job that is left gets its own thread.
+milliseconds: then polls resume, and the jobs that are left get their own threads.
 """
 
 from __future__ import annotations
@@ -15,13 +14,12 @@ import asyncio
 import time
 from collections.abc import Callable
 
-from felixresp.tasks.worker.ipc import Assignment, Finished
+from felixresp.tasks.worker.ipc import START_WAITING, Assignment, Finished
 from felixresp.tasks.worker.pool.process import Process
 
 _QUICK_S = 0.0005
-# A batch may take _QUICK_S for each slot, but within these two limits.
-_WAIT_MIN_S = 0.004
-_WAIT_MAX_S = 0.02
+_CHECK_S = 0.004
+_ENDED_MIN = 4  # If fewer jobs end between two checks, they have turned slow.
 _LONG_S = 0.05
 _WEIGHT = 1 / 32  # The weight of the latest job in its task's moving average.
 _OUTLIER_S = 0.02  # A longer job counts as this, so that the average recovers soon.
@@ -35,16 +33,17 @@ def takes_batches(process: Process) -> bool:
     """
     long_ago = time.monotonic() - _LONG_S
     oldest = next(iter(process.jobs.values()), None)
-    has_long_job = oldest is not None and oldest.since < long_ago
-    return not (process.is_isolated or has_long_job)
+    return oldest is None or oldest.since >= long_ago
 
 
 class QuickJobs:
-    """Knows which tasks are quick, and times the batch that is running."""
+    """Knows which tasks are quick, and checks on their jobs while any is running."""
 
-    def __init__(self, concurrency: int, on_overdue: Callable[[], None]) -> None:
-        self._wait_s = min(max(concurrency * _QUICK_S, _WAIT_MIN_S), _WAIT_MAX_S)
-        self._on_overdue = on_overdue
+    def __init__(
+        self, processes: Callable[[], list[Process]], on_check: Callable[[], None]
+    ) -> None:
+        self._processes = processes
+        self._on_check = on_check
         self._average_s: dict[str, float] = {}  # By task, for those that the app has.
         self._batch: set[Assignment] = set()  # The quick jobs that have not ended.
         self._timer: asyncio.TimerHandle | None = None
@@ -58,20 +57,39 @@ class QuickJobs:
         job.is_quick = self._average_s.get(job.delivery.task, _QUICK_S) < _QUICK_S
         if job.is_quick:
             if not self._batch:
-                loop = asyncio.get_running_loop()
-                self._timer = loop.call_later(self._wait_s, self._give_up)
+                self._check_later()
             self._batch.add(job)
 
-    def note_end(self, job: Assignment, report: Finished) -> None:
+    def note_end(self, report: Finished) -> None:
         if report.took_s is not None:
             took_s = min(report.took_s, _OUTLIER_S)
             average_s = self._average_s.get(report.task, took_s)
             self._average_s[report.task] = average_s + _WEIGHT * (took_s - average_s)
 
+    def forget(self, job: Assignment) -> None:
+        """Note that the job has left its process."""
         self._batch.discard(job)
         if self._timer and not self._batch:
             self._timer.cancel()
 
-    def _give_up(self) -> None:
-        self._batch.clear()
-        self._on_overdue()
+    def _check_later(self) -> None:
+        for process in self._processes():
+            process.quiet_reports = 0
+        self._timer = asyncio.get_running_loop().call_later(_CHECK_S, self._check)
+
+    def _check(self) -> None:
+        """Collect the reports, and spread jobs that have turned slow over threads."""
+        for process in self._processes():
+            process.collect()
+            is_slow = process.quiet_reports < _ENDED_MIN
+            if is_slow and not self._batch.isdisjoint(process.jobs.values()):
+                process.tell(START_WAITING)
+                if not process.has_waiting_jobs:
+                    self._batch.difference_update(process.jobs.values())
+
+        # A report may have led to a new batch, which has its own timer.
+        if self._timer:
+            self._timer.cancel()
+        if self._batch:
+            self._check_later()
+        self._on_check()

@@ -13,10 +13,10 @@ pytestmark = pytest.mark.slow
 def backlog(start, server, client):
     """Enqueues jobs in one transaction, for a worker that takes them all for quick."""
 
-    def backlog(names, wait_max_s=0.01, long_s=1000):
+    def backlog(names, check_s=0.01, long_s=1000):
         before = (
             "import felixresp.tasks.worker.pool.quick_jobs as q\n"
-            f"q._QUICK_S = 1000; q._WAIT_MAX_S = {wait_max_s}; q._LONG_S = {long_s}"
+            f"q._QUICK_S = 1000; q._CHECK_S = {check_s}; q._LONG_S = {long_s}"
         )
         start(app=f"{work.func.__module__}:app", before=before)
         app.url = server.url
@@ -35,7 +35,7 @@ def starts(directory):
 
 
 def test_quick_jobs_share_a_thread_but_no_context(backlog):
-    jobs = backlog(["a"] * 4, wait_max_s=1000)
+    jobs = backlog(["a"] * 4, check_s=1000)
 
     assert len({job.result(WAIT_S) for job in jobs}) == 1
 
@@ -53,14 +53,14 @@ def test_a_job_that_hangs_holds_up_neither_its_batch_nor_the_polls(backlog):
 
 
 def test_a_process_with_a_long_job_gets_no_batch(backlog, tmp_path):
-    backlog(["hang"], long_s=0, wait_max_s=1000)
+    backlog(["hang"], long_s=0, check_s=1000)
     until(lambda: "hang" in starts(tmp_path))
     app.enqueue_many(work.prepare("hang") for _ in range(4))
 
     until(lambda: starts(tmp_path).count("hang") == 5)
 
 
-def test_nothing_is_claimed_ahead(backlog, client, tmp_path):
+def test_a_batch_is_no_larger_than_the_free_slots(backlog, client, tmp_path):
     quick = backlog(["a"] * 50 + ["hang"] * 50)[:50]
 
     assert all(job.result(WAIT_S) for job in quick)
@@ -69,7 +69,7 @@ def test_nothing_is_claimed_ahead(backlog, client, tmp_path):
 
 
 def test_a_crash_repeats_no_other_job_of_its_batch(backlog, client, tmp_path):
-    before, _, after = backlog(["before", "crash", "after"], wait_max_s=1000)
+    before, _, after = backlog(["before", "crash", "after"], check_s=1000)
 
     assert all(job.result(WAIT_S) for job in (before, after))
     assert "WorkerLost" in dead_letters(client, 1)[0]["reason"]

@@ -1,0 +1,78 @@
+"""The jobs of a process that have a slot, and those that wait for one."""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from itertools import islice
+
+from felixresp.tasks.execution import Run
+from felixresp.tasks.worker.ipc import Activity, Assignment
+
+Decoded = tuple[Assignment, Run]
+
+
+class Slots:
+    """Lets jobs start in the order of their arrival. Any thread may use it.
+
+    Quick plain jobs start one at a time, so one thread runs them all. Several threads
+    would only compete for the GIL.
+    """
+
+    def __init__(self, activity: Activity) -> None:
+        self._activity = activity
+        self._lock = threading.Lock()
+        self._waiting: deque[Decoded] = deque()
+        self._running: set[int] = set()  # The places of the jobs that have a slot.
+        self._quick_place: int | None = None  # That of the running quick plain job.
+
+    @property
+    def has_waiting(self) -> bool:
+        return bool(self._waiting)
+
+    def add(self, jobs: list[Decoded]) -> None:
+        with self._lock:
+            self._waiting += jobs
+
+    def fill(self) -> list[Decoded]:
+        """Give the free slots to waiting jobs, and return these jobs."""
+        activity, waiting = self._activity, self._waiting
+        started = []
+        with self._lock:
+            while waiting and len(self._running) < activity.granted_slots[0]:
+                job, run = waiting[0]
+                takes_turns = job.is_quick and not run.is_async
+                if takes_turns and self._quick_place is not None:
+                    break
+
+                waiting.popleft()
+                if activity.take(job):
+                    self._running.add(job.place)
+                    started.append((job, run))
+                    if takes_turns:
+                        self._quick_place = job.place
+        return started
+
+    def take_without_slot(self, job: Assignment) -> bool:
+        """Take a job that will not run here, so that it may be reported."""
+        with self._lock:
+            return self._activity.take(job)
+
+    def release(self, place: int) -> None:
+        """Free a job's slot. Its place may be reused as soon as it is reported."""
+        self._running.discard(place)
+        if self._quick_place == place:
+            self._quick_place = None
+
+    def stop_taking_turns(self) -> None:
+        """Let the next jobs start together, since a quick one has turned out slow."""
+        offered = self._activity.offered
+        with self._lock:
+            self._quick_place = None
+            jobs = (job for job, _ in self._waiting if offered[job.place] == job.ticket)
+            for job in islice(jobs, self._activity.slots):
+                job.is_quick = False
+
+    def drop_waiting(self) -> None:
+        with self._lock:
+            self._waiting.clear()

@@ -1,0 +1,97 @@
+"""Decide how many jobs of a stream the worker claims beyond its slots.
+
+Without prefetching, the slots idle during each round trip and each fsync. Prefetched
+jobs wait in a process (``child/slots.py``), and go back to the queue if they get no
+slot soon (``pool/waiting.py``).
+"""
+
+from __future__ import annotations
+
+import time
+
+from felixresp.tasks.app import App
+from felixresp.tasks.execution import Delivery, suspects
+from felixresp.tasks.worker.ipc import Finished
+
+# The worker aims for this average time from a job's claim to its end. So it prefetches
+# nothing of a stream whose jobs take longer.
+_TARGET_S = 0.02
+# After prefetching has proved wrong, about this many short jobs must end first.
+_PENALTY = 1000
+_LIMITED_S = 5.0  # How long a stream counts as limited before the worker asks again.
+
+
+def never_prefetched(app: App) -> set[str]:
+    """Return the queues for which the app declares a task with few attempts."""
+    tasks = app.tasks.values()
+    return {task.queue.name for task in tasks if _are_few(task.max_attempts)}
+
+
+def _are_few(max_attempts: int) -> bool:
+    """Tell whether a task's jobs cannot afford an attempt that they never started. A
+    worker that is killed costs one to each job that it has claimed."""
+    return 0 < max_attempts < suspects.ATTEMPTS_MIN
+
+
+class Prefetch:
+    """One stream's count. Each job that ends early raises it, and each late one lowers
+    it. With a ``count_max`` of 0, the stream is never prefetched."""
+
+    def __init__(self, count_max: int, max_attempts: dict[str, int]) -> None:
+        self._count_max = count_max
+        # By task, for those that this worker has run. All streams share this.
+        self._max_attempts = max_attempts
+        self._credit = 0.0
+        self._is_allowed = False  # The last poll has found nothing against it.
+        self._has_backlog = False
+        self._limited_until = 0.0
+
+    @property
+    def count(self) -> int:
+        return max(int(self._credit), 0) if self._is_allowed else 0
+
+    @property
+    def needs_limits(self) -> bool:
+        """Whether the next poll must also read the group's limits."""
+        is_wanted = self._has_backlog and self._credit >= 1
+        return is_wanted and time.monotonic() >= self._limited_until
+
+    def note_poll(
+        self, jobs: list[Delivery], *, has_backlog: bool, is_limited: bool | None
+    ) -> None:
+        """Decide whether these jobs may wait, and whether the next poll prefetches.
+
+        ``is_limited`` is None if the poll has not read the limits.
+        """
+        if is_limited:
+            self._limited_until = time.monotonic() + _LIMITED_S
+        # Without a backlog, another worker may be waiting for the stream's next jobs.
+        self._has_backlog = has_backlog
+        self._is_allowed = has_backlog and is_limited is False
+
+        for job in jobs:
+            max_attempts = self._max_attempts.get(job.task)
+            if max_attempts is None:
+                self._is_allowed = False
+            elif _must_not_wait(job, max_attempts):
+                self.back_off()
+
+    def note_end(self, report: Finished, held_s: float) -> None:
+        if not report.task:
+            return
+        self._max_attempts[report.task] = report.max_attempts
+        credit = self._credit + 1 - held_s / _TARGET_S
+        self._credit = min(max(credit, -_PENALTY), self._count_max)
+
+    def back_off(self) -> None:
+        self._credit = -_PENALTY
+
+
+def _must_not_wait(job: Delivery, max_attempts: int) -> bool:
+    """Tell whether a lost attempt could make the job a dead letter or a suspect."""
+    if _are_few(max_attempts):
+        return True
+    if job.attempt == 1 and not job.prior_reason:  # The fast path.
+        return False
+    is_last_attempt = 0 < max_attempts <= job.attempt
+    return is_last_attempt or bool(job.lost_ms) or suspects.is_suspect(job)
