@@ -31,7 +31,7 @@ def run(argv: Sequence[str]) -> int:
         from felixresp.tasks import worker  # noqa: PLC0415  # Optional dependencies.
     except ImportError as error:
         return fail(error)
-    return worker.run(worker.Options.read(args.app, vars(args)))
+    return worker.run_command(args.app, vars(args))
 
 
 def parser() -> argparse.ArgumentParser:

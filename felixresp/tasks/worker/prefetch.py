@@ -2,7 +2,7 @@
 
 Without prefetching, the slots idle during each round trip and each fsync. Prefetched
 jobs wait in a process (``child/slots.py``), and go back to the queue if they get no
-slot soon (``pool/waiting.py``).
+slot soon (``pool/short_jobs.py``).
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Prefetch:
         self._max_attempts = max_attempts
         self._credit = 0.0
         self._is_allowed = False  # The last poll has found nothing against it.
-        self._has_backlog = False
+        self.has_backlog = False
         self._limited_until = 0.0
 
     @property
@@ -53,7 +53,7 @@ class Prefetch:
     @property
     def needs_limits(self) -> bool:
         """Whether the next poll must also read the group's limits."""
-        is_wanted = self._has_backlog and self._credit >= 1
+        is_wanted = self.has_backlog and self._credit >= 1
         return is_wanted and time.monotonic() >= self._limited_until
 
     def note_poll(
@@ -66,7 +66,7 @@ class Prefetch:
         if is_limited:
             self._limited_until = time.monotonic() + _LIMITED_S
         # Without a backlog, another worker may be waiting for the stream's next jobs.
-        self._has_backlog = has_backlog
+        self.has_backlog = has_backlog
         self._is_allowed = has_backlog and is_limited is False
 
         for job in jobs:
@@ -75,6 +75,13 @@ class Prefetch:
                 self._is_allowed = False
             elif _must_not_wait(job, max_attempts):
                 self.back_off()
+
+    def note_shortage(self, waiting: int) -> None:
+        """Note that the stream had only so many jobs beyond the slots.
+
+        With few ordering keys it never has more, and further polls would be in vain.
+        """
+        self._credit = min(self._credit, max(waiting, 0))
 
     def note_end(self, report: Finished, held_s: float) -> None:
         if not report.task:

@@ -28,7 +28,7 @@ from felixresp.tasks.worker.pool.oom_guard import guard_memory
 from felixresp.tasks.worker.pool.preload import Preloader
 from felixresp.tasks.worker.pool.process import KILLED, Process
 from felixresp.tasks.worker.pool.quick_jobs import QuickJobs
-from felixresp.tasks.worker.pool.waiting import WaitingJobs
+from felixresp.tasks.worker.pool.short_jobs import ShortJobs
 
 _RESTART_S = 1.0  # The shortest time from a process's start to its successor's.
 _FAILED_START_S = 5.0
@@ -79,9 +79,9 @@ class Pool:
         self._to_isolate = deque() if options.concurrency > 1 else self._to_share
         self._timed_tasks: set[str] = set()  # The plain tasks that have a timeout.
 
-        self._quick_jobs = QuickJobs(self._all, listener.on_free_slot)
+        self._quick_jobs = QuickJobs()
         queues = self._to_share, self._to_isolate
-        self._waiting = WaitingJobs(self._all, queues, self._take_back)
+        self._short_jobs = ShortJobs(self, queues, self._quick_jobs)
 
         # When a process last loaded the application, or none needed to.
         self._loaded_at = time.monotonic()
@@ -93,9 +93,12 @@ class Pool:
         self._is_draining = False
         self._is_closed = asyncio.Event()
 
+    def all_processes(self) -> list[Process]:
+        return self._shared + self._isolated
+
     @property
     def processes(self) -> list[Process]:
-        return [one for one in self._all() if one.is_ready]
+        return [one for one in self.all_processes() if one.is_ready]
 
     @property
     def has_process(self) -> bool:
@@ -107,7 +110,7 @@ class Pool:
         """Tell whether this may be a process whose exit status the pool awaits."""
         if self._preloader and self._preloader.pid == pid:
             return True
-        return any(each.may_have_pid(pid) for each in self._all())
+        return any(each.may_have_pid(pid) for each in self.all_processes())
 
     def room(self, prefetch: int = 0) -> int:
         """Return how many jobs to claim, if ``prefetch`` may wait for a slot."""
@@ -127,7 +130,7 @@ class Pool:
         self._tasks = tasks
         if self._options.oom_guard:
             self._guard = tasks.create_task(guard_memory(self._oom_candidates))
-        self._assign_and_wake()
+        self.assign_and_wake()
 
     def run(self, jobs: list[Assignment]) -> None:
         self.job_count += len(jobs)
@@ -138,7 +141,7 @@ class Pool:
                 self._to_share.append(job)
         self._assign()
         if jobs and jobs[0].is_prefetched:
-            self._waiting.watch()
+            self._short_jobs.watch()
 
     def cancel(self, stream: str, codes: Mapping[str, int]) -> None:
         """Pass on a heartbeat's CANCELLED or KILLED, by entry ID."""
@@ -146,11 +149,11 @@ class Pool:
         def code_of(job: Delivery) -> int | None:
             return codes.get(job.entry_id) if job.stream == stream else None
 
-        for process in self._all():
+        for process in self.all_processes():
             for place, job in process.jobs.items():
                 if code := code_of(job.delivery):
                     process.cancel(place, kill=code == ipc.KILLED)
-        self._waiting.watch()
+        self._short_jobs.watch()
 
         for queue in self._to_share, self._to_isolate:
             for job in list(queue):
@@ -160,7 +163,7 @@ class Pool:
 
     def announce_shutdown(self) -> None:
         self._is_draining = True
-        self._waiting.take_back_all()
+        self._short_jobs.revoke_all()
 
         # Nack the jobs with a timeout that still wait for a process, so that another
         # worker can start them now.
@@ -180,7 +183,7 @@ class Pool:
             self._guard.cancel()
         if self._preloader:
             self._preloader.close()
-        for process in self._all():
+        for process in self.all_processes():
             process.end()
         self._assign()
 
@@ -194,7 +197,7 @@ class Pool:
         each with its process and its running time."""
         return [
             (process, job, took_s)
-            for process in self._all()
+            for process in self.all_processes()
             for place, job in process.jobs.items()
             if (took_s := process.untimed_s(place)) >= least_s
         ]
@@ -206,7 +209,7 @@ class Pool:
         # An isolated process may hold a port or memory that a shared one needs to
         # start.
         is_in_the_way = now - self._loaded_at > 2 * _FAILED_START_S
-        for process in self._all():
+        for process in self.all_processes():
             process.collect()
             process.check()
             process.kill_if_only_stuck()
@@ -223,7 +226,7 @@ class Pool:
             text = f"no process has loaded {self._options.app} for {limit_s:g} s"
             self._listener.fail(f"{text}: correct it, or raise --start-timeout")
 
-        self._assign_and_wake()
+        self.assign_and_wake()
 
     # --- jobs
 
@@ -255,13 +258,16 @@ class Pool:
                 self._start(self._isolated)
 
     def _unused_slots(self) -> int:
-        processes = self._all()
+        processes = self.all_processes()
         return self.slots - sum([process.used_slots for process in processes])
 
     def _place(
         self, jobs: deque[Assignment], processes: list[Process], slots: int
     ) -> int:
-        return placement.place(jobs, processes, slots, self._quick_jobs)
+        slow = placement.place(jobs, processes, slots, self._quick_jobs)
+        if self._quick_jobs.are_running:
+            self._short_jobs.watch()
+        return slow
 
     def _lend_shared_processes(self) -> None:
         """Let idle shared processes each run one job that must run alone."""
@@ -275,20 +281,6 @@ class Pool:
         job = process.release(place)
         self._quick_jobs.forget(job)
         return job
-
-    def _take_back(self, jobs: list[Assignment], process: Process | None) -> None:
-        """Give back jobs that have not started, or end them if they are cancelled."""
-        for job in jobs:
-            if process:
-                self._release(process, job.place)
-            if job.is_cancelled:
-                self._drop_cancelled(job)
-            else:
-                self.job_count -= 1
-                self._listener.on_taken_back(job)
-
-        if process and process.is_ready and process.is_recycled and not process.jobs:
-            process.end()
 
     def _give_back(self, job: Assignment, *, has_begun: bool = False) -> None:
         self.job_count -= 1
@@ -339,7 +331,7 @@ class Pool:
 
         if process.is_recycled and not process.jobs:
             process.end()
-        self._assign_and_wake()
+        self.assign_and_wake()
 
     def _on_ready(self, process: Process, report: ipc.Ready) -> None:
         if self.app is None:
@@ -355,7 +347,7 @@ class Pool:
     def _on_timed_task(self, job: Assignment) -> None:
         self._timed_tasks.add(job.delivery.task)
         if job.is_prefetched:
-            self._take_back([job], None)
+            self.take_back([job], None)
         else:
             self._isolate(job)
 
@@ -412,12 +404,23 @@ class Pool:
         for place in list(process.jobs):
             self._release(process, place)
 
+    def take_back(self, jobs: list[Assignment], process: Process | None) -> None:
+        """Give back jobs that have not started, or end them if they are cancelled."""
+        for job in jobs:
+            if process:
+                self._release(process, job.place)
+            if job.is_cancelled:
+                self._drop_cancelled(job)
+            else:
+                self.job_count -= 1
+                self._listener.on_taken_back(job)
+
+        if process and process.is_ready and process.is_recycled and not process.jobs:
+            process.end()
+
     # --- processes
 
-    def _all(self) -> list[Process]:
-        return self._shared + self._isolated
-
-    def _assign_and_wake(self) -> None:
+    def assign_and_wake(self) -> None:
         self._assign()
         self._listener.on_free_slot()
 
@@ -441,7 +444,7 @@ class Pool:
 
     def _oom_candidates(self) -> dict[int, Process]:
         """Return what ``--oom-guard`` may kill: nothing while no job runs."""
-        processes = self._all() if self.job_count else []
+        processes = self.all_processes() if self.job_count else []
         return {pid: process for process in processes if (pid := process.pid)}
 
     def _start(self, processes: list[Process]) -> None:
@@ -457,7 +460,7 @@ class Pool:
     async def _run_process(self, processes: list[Process], process: Process) -> None:
         """Run a process until it ends, then deal with its jobs and replace it."""
         how = await process.run()
-        self._take_back(process.untouched_jobs(), process)
+        self.take_back(process.untouched_jobs(), process)
         if len(process.jobs) > 1 and not process.is_ending:
             # These jobs will start again, so first learn which of them are cancelled.
             await self._listener.check_for_cancels(list(process.jobs.values()))
@@ -465,7 +468,7 @@ class Pool:
         if not (process.is_ending or process.is_overdue):
             await self._after_crash(process, how)
         processes.remove(process)
-        self._assign_and_wake()
+        self.assign_and_wake()
 
     async def _after_crash(self, process: Process, how: str) -> None:
         """Log a crash, and wait until the process may have a successor."""

@@ -10,15 +10,12 @@ milliseconds: then polls resume, and the jobs that are left get their own thread
 
 from __future__ import annotations
 
-import asyncio
 import time
-from collections.abc import Callable
 
 from felixresp.tasks.worker.ipc import START_WAITING, Assignment, Finished
 from felixresp.tasks.worker.pool.process import Process
 
 _QUICK_S = 0.0005
-_CHECK_S = 0.004
 _ENDED_MIN = 4  # If fewer jobs end between two checks, they have turned slow.
 _LONG_S = 0.05
 _WEIGHT = 1 / 32  # The weight of the latest job in its task's moving average.
@@ -37,16 +34,11 @@ def takes_batches(process: Process) -> bool:
 
 
 class QuickJobs:
-    """Knows which tasks are quick, and checks on their jobs while any is running."""
+    """Knows which tasks are quick, and notices when their jobs turn slow."""
 
-    def __init__(
-        self, processes: Callable[[], list[Process]], on_check: Callable[[], None]
-    ) -> None:
-        self._processes = processes
-        self._on_check = on_check
+    def __init__(self) -> None:
         self._average_s: dict[str, float] = {}  # By task, for those that the app has.
         self._batch: set[Assignment] = set()  # The quick jobs that have not ended.
-        self._timer: asyncio.TimerHandle | None = None
 
     @property
     def are_running(self) -> bool:
@@ -56,8 +48,6 @@ class QuickJobs:
         """Decide whether a job that goes to a process is quick."""
         job.is_quick = self._average_s.get(job.delivery.task, _QUICK_S) < _QUICK_S
         if job.is_quick:
-            if not self._batch:
-                self._check_later()
             self._batch.add(job)
 
     def note_end(self, report: Finished) -> None:
@@ -69,27 +59,12 @@ class QuickJobs:
     def forget(self, job: Assignment) -> None:
         """Note that the job has left its process."""
         self._batch.discard(job)
-        if self._timer and not self._batch:
-            self._timer.cancel()
 
-    def _check_later(self) -> None:
-        for process in self._processes():
-            process.quiet_reports = 0
-        self._timer = asyncio.get_running_loop().call_later(_CHECK_S, self._check)
-
-    def _check(self) -> None:
-        """Collect the reports, and spread jobs that have turned slow over threads."""
-        for process in self._processes():
-            process.collect()
-            is_slow = process.quiet_reports < _ENDED_MIN
-            if is_slow and not self._batch.isdisjoint(process.jobs.values()):
-                process.tell(START_WAITING)
-                if not process.has_waiting_jobs:
-                    self._batch.difference_update(process.jobs.values())
-
-        # A report may have led to a new batch, which has its own timer.
-        if self._timer:
-            self._timer.cancel()
-        if self._batch:
-            self._check_later()
-        self._on_check()
+    def check(self, process: Process) -> None:
+        """Spread the process's jobs over threads if few ended since the last check."""
+        is_slow = process.quiet_reports < _ENDED_MIN
+        process.quiet_reports = 0
+        if is_slow and not self._batch.isdisjoint(process.jobs.values()):
+            process.tell(START_WAITING)
+            if not process.has_waiting_jobs:
+                self._batch.difference_update(process.jobs.values())
