@@ -1,0 +1,144 @@
+"""The queues and jobs that are not prefetched."""
+
+import pytest
+
+from felixresp.tasks.execution import Delivery, Settlement, suspects
+from felixresp.tasks.worker.claims.limits import has_limits
+from felixresp.tasks.worker.ipc import Finished
+from felixresp.tasks.worker.prefetch import Prefetch
+from tests.support.waiting import until
+from tests.tasks.worker.prefetch.conftest import SLOTS, WARM_UP
+from tests.tasks.worker.prefetch.short import app, fragile, plain
+
+HANGING = ["hang"] * 300
+LIMITS = {
+    "rate": "1000000 1000",
+    "key-rate": "1000000 1000",
+    "max-in-flight": "100000",
+    "breaker": "100 1000",
+    "key-rules": "ann:0:2:0",
+}
+
+
+def configure(client, name, value):
+    client.execute_command("XGROUP CONFIG SET default workers", name, value)
+
+
+@pytest.mark.slow
+def test_the_flag_turns_it_off(backlog):
+    backlog.add(plain, WARM_UP + HANGING)
+    backlog.start("--no-prefetch")
+
+    assert backlog.wait_until_stuck("hang", left=len(HANGING)) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("limit", LIMITS)
+def test_a_limit_that_is_set_at_run_time_ends_it(backlog, client, limit):
+    rest = ["gate"] * SLOTS + WARM_UP + HANGING
+    backlog.add(plain, WARM_UP + rest)
+    backlog.start()
+    assert backlog.wait_until_stuck("gate", left=len(rest)) > 0
+
+    configure(client, limit, LIMITS[limit])
+    backlog.open_gate()
+
+    assert backlog.wait_until_stuck("hang", left=len(HANGING)) == 0
+
+
+@pytest.mark.slow
+def test_a_paused_key_is_no_limit(backlog):
+    backlog.add(plain, WARM_UP + HANGING)
+    app.key("default", "ann").pause()
+    backlog.start()
+
+    assert backlog.wait_until_stuck("hang", left=len(HANGING)) > 0
+
+
+@pytest.mark.slow
+def test_a_declared_task_with_few_attempts_excludes_its_queue(backlog):
+    backlog.add(plain.using(queue="fragile"), WARM_UP + HANGING)
+    backlog.start()
+
+    assert backlog.wait_until_stuck("hang", len(HANGING), stream="fragile") == 0
+
+
+@pytest.mark.slow
+def test_jobs_with_few_attempts_do_not_wait_in_another_queue(backlog):
+    backlog.add(plain, WARM_UP)
+    backlog.add(fragile.using(queue="default"), HANGING)
+    backlog.start()
+
+    backlog.wait_until_stuck("hang", left=len(HANGING))
+    until(lambda: len(backlog.held()) == SLOTS)
+
+
+@pytest.mark.slow
+def test_jobs_that_were_lost_with_a_worker_do_not_wait(backlog, client):
+    backlog.add(plain, WARM_UP + HANGING)
+    client.execute_command("XPOLL default workers killed VISIBILITY 1")
+    backlog.start()
+
+    assert backlog.wait_until_stuck("hang", left=len(HANGING)) == 0
+
+
+def job(task="t", attempt=1, **more):
+    return Delivery("q", "q", "1-0", {"task": task}, attempt, "receipt", "", **more)
+
+
+def after_jobs(held_s, count=100, max_attempts=5):
+    prefetch = Prefetch(count_max=50, max_attempts={})
+    report = Finished(0, "done", Settlement("ACK"), "t", max_attempts=max_attempts)
+    for _ in range(count):
+        prefetch.note_end(report, held_s)
+    return prefetch
+
+
+@pytest.mark.parametrize(
+    ("held_s", "delivery", "count"),
+    [
+        (0.001, job(), 50),
+        (0.015, job(), 25),
+        (0.021, job(), 0),
+        (0.001, job(attempt=4), 50),
+        (0.001, job(attempt=5), 0),
+        (0.001, job(attempt=2, lost_ms=[5]), 0),
+        (0.001, job(attempt=2, prior_reason=suspects.WAITS), 0),
+        (0.001, job("unknown"), 0),
+    ],
+)
+def test_the_count_follows_the_jobs(held_s, delivery, count):
+    prefetch = after_jobs(held_s)
+
+    prefetch.note_poll([job(), delivery], has_backlog=True, is_limited=False)
+
+    assert prefetch.count == count
+
+
+def test_only_a_backlog_with_known_limits_is_prefetched():
+    prefetch = after_jobs(0.001)
+    counts = []
+
+    for has_backlog, is_limited in (False, False), (True, None), (True, True):
+        prefetch.note_poll([job()], has_backlog=has_backlog, is_limited=is_limited)
+        counts.append((prefetch.count, prefetch.needs_limits))
+
+    assert counts == [(0, False), (0, True), (0, False)]
+
+
+def test_no_more_is_prefetched_than_the_stream_had():
+    prefetch = after_jobs(0.001)
+    prefetch.note_poll([job()], has_backlog=True, is_limited=False)
+
+    prefetch.note_shortage(14)
+
+    assert prefetch.count == 14
+
+
+def test_limits_that_cannot_be_read_cheaply_count_as_limits():
+    none = ["rate", "none", "key-rate", "none", "breaker", "none"]
+    none += ["max-in-flight", "2147483647", "key-rules"]
+
+    assert not has_limits([*none, "ann:-1:0:0 bob:-1:0:0"])
+    assert has_limits([*none, "ann:-1:0:0 " * 2000])
+    assert has_limits(PermissionError("NOPERM"))
