@@ -16,13 +16,14 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 
 from tests.bench.frameworks.jobs import FRAMEWORKS, python_with
 from tests.bench.harness.peers import circumstances
+from tests.bench.harness.relay import start_relay
 from tests.bench.harness.rounds import FELIXRESP, peer_sides, ratio, running
 from tests.bench.tasks import coroutines
 from tests.support.server_process import ServerProcess, environment
@@ -59,11 +60,13 @@ PEERS = {
         packages=FRAMEWORKS["rq"],
     ),
 }
-_ALL = PEERS | {
-    OURS: Framework(
+_OURS_ASYNC = "felixresp, async"
+_ALL = PEERS | dict.fromkeys(
+    (OURS, _OURS_ASYNC),
+    Framework(
         "felixresp worker felixresp_app:app --processes {processes}", trial_jobs=6000
-    )
-}
+    ),
+)
 _HIREDIS = "hiredis==3.5.0"  # felixresp always has it.
 # The part of a backlog that is timed. Before it processes start, after it some idle.
 _TIMED_FROM = 0.25
@@ -74,6 +77,20 @@ _COROUTINE_JOBS_PER_S = 3000  # Of ``Size.seconds``.
 _HERE = Path(__file__).parent
 _STAMP_BYTES = 21
 _LIMIT_S = 120
+_DELAY_MS = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Load:
+    is_distant: bool = False  # The server is _DELAY_MS away, and has a slow disk.
+    work_ms: float = 0  # How long each job sleeps.
+
+
+_LOADS = {
+    "empty jobs": Load(),
+    "empty jobs, distant server": Load(is_distant=True),
+    "jobs of 5 ms, distant server": Load(is_distant=True, work_ms=5),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +99,7 @@ class Size:
     rounds: int
     seconds: float  # That the timed part of each backlog should last.
     singles: int
+    load: Load = Load()
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +119,9 @@ def measure(peers: Sequence[str], venvs: Path, size: Size) -> Iterator[str]:
     yield ""
     yield from report(take_turns(pythons, size))
     yield ""
+    if "taskiq" in pythons:
+        yield from _beside_taskiq(pythons["taskiq"], size)
+        yield ""
     jobs = max(int(size.seconds * _COROUTINE_JOBS_PER_S), _JOBS_MIN)
     yield from coroutines.measure(size.rounds, jobs)
 
@@ -156,18 +177,46 @@ def report(turns: dict[str, list[Turn]]) -> Iterator[str]:
         )
 
 
+def _beside_taskiq(python: str, size: Size) -> Iterator[str]:
+    """Yield a table of plain and ``async`` tasks under each load."""
+    pythons = {OURS: sys.executable, _OURS_ASYNC: sys.executable, "taskiq": python}
+    yield "| load | taskiq's jobs/s | plain | ratio | async | ratio |"
+    yield "|---|---|---|---|---|---|"
+    for title, load in _LOADS.items():
+        turns = take_turns(pythons, replace(size, singles=1, load=load))
+        rates = {name: [turn.jobs_per_s for turn in turns[name]] for name in turns}
+        cells = [title, f"{median(rates['taskiq']):.0f}"]
+        for name in OURS, _OURS_ASYNC:
+            cells += f"{median(rates[name]):.0f}", ratio(rates[name], rates["taskiq"])
+        yield f"| {' | '.join(cells)} |"
+
+
 def _turn(name: str, python: str, jobs: int, size: Size) -> Turn:
-    side = FELIXRESP if name == OURS else peer_sides()[0]
-    with running([side]) as (server,), tempfile.NamedTemporaryFile() as file:
+    is_ours = name not in PEERS
+    side = FELIXRESP if is_ours else peer_sides()[0]
+    with (
+        running([side], slow_disk=size.load.is_distant) as (server,),
+        start_relay(server.port, _DELAY_MS)
+        if size.load.is_distant
+        else nullcontext(server) as reached,
+        tempfile.NamedTemporaryFile() as file,
+    ):
         starts = Path(file.name)
-        variables = {"BENCH_URL": server.url, "BENCH_STARTS": file.name}
-        worker = _ALL[name].worker.format(processes=size.processes, url=server.url)
-        with program([python, f"{name}_app.py"], variables, talks=True) as producer:
-            if name == OURS:
+        variables = {
+            "BENCH_URL": server.url,
+            "BENCH_STARTS": file.name,
+            "BENCH_WORK_MS": str(size.load.work_ms),
+            "BENCH_ASYNC": "yes" if name == _OURS_ASYNC else "",
+        }
+        produce = [python, f"{OURS if is_ours else name}_app.py"]
+        worker = _ALL[name].worker.format(processes=size.processes, url=reached.url)
+        with program(produce, variables, talks=True) as producer:
+            if is_ours:
                 enqueue(producer, jobs, way="batch")
             else:
                 _fill_redis(server, producer, jobs)
             os.sync()
+            variables["BENCH_URL"] = reached.url
             with program([python, "-m", *worker.split()], variables):
                 stamps = sorted(stamps_of(starts, jobs))
                 start_ms = _start_ms(producer, starts, jobs, size.singles)

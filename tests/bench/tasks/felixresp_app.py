@@ -5,7 +5,7 @@ import probe
 from felixresp.tasks import App
 
 app = App(probe.URL)
-job = app.task(probe.job)
+job = app.task(probe.async_job if probe.IS_ASYNC else probe.job)
 
 
 def enqueue_batch(count: int) -> None:

@@ -1,16 +1,31 @@
-"""What the frameworks' applications share: the empty job, and the producer's loop."""
+"""What the frameworks' applications share: the job, and the producer's loop."""
 
+import asyncio
 import os
 import sys
 import time
 
 URL = os.environ["BENCH_URL"]
+IS_ASYNC = bool(os.getenv("BENCH_ASYNC"))
+_WORK_S = float(os.getenv("BENCH_WORK_MS", "0")) / 1000
 _starts = os.open(os.environ["BENCH_STARTS"], os.O_WRONLY | os.O_APPEND)
 
 
-def job() -> None:
-    """Notes when it started, without asking the server."""
+def _note_start() -> None:
+    """Note the time without asking the server."""
     os.write(_starts, b"%020d\n" % time.monotonic_ns())
+
+
+def job() -> None:
+    _note_start()
+    if _WORK_S:
+        time.sleep(_WORK_S)
+
+
+async def async_job() -> None:
+    _note_start()
+    if _WORK_S:
+        await asyncio.sleep(_WORK_S)
 
 
 def produce(enqueue, enqueue_batch=None) -> None:

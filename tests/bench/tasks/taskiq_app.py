@@ -6,11 +6,7 @@ import probe
 from taskiq_redis import RedisStreamBroker
 
 broker = RedisStreamBroker(probe.URL)
-
-
-@broker.task(task_name="job")
-async def job() -> None:
-    probe.job()
+job = broker.task(task_name="job")(probe.async_job)
 
 
 if __name__ == "__main__":
