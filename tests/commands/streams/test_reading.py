@@ -411,3 +411,66 @@ def test_a_refused_xreadgroup_changes_nothing(
 ) -> None:
     assert grouped.show(line).startswith(text)
     assert not grouped.changes
+
+
+# --- a worker of several streams
+
+
+class CountedConsumers(dict[bytes, Any]):
+    lookups = 0
+
+    def get(self, *args: Any) -> Any:
+        self.lookups += 1
+        return super().get(*args)
+
+
+def test_a_repeated_poll_of_several_streams_looks_up_no_consumer(
+    driver: Driver,
+) -> None:
+    poll = "XREADGROUP GROUP g ann STREAMS a b c > > >"
+    for key in "abc":
+        driver.script(f"XGROUP CREATE {key} g 0 MKSTREAM")
+    driver.script(f"{poll}\n{poll}")
+    group = driver.keyspace.stream(0, b"b").groups[b"g"]
+    group.consumers = counted = CountedConsumers(group.consumers)
+
+    driver.now_ms += 100
+    driver.script(poll)
+
+    assert counted.lookups == 0
+    assert counted[b"ann"].seen_ms == driver.now_ms
+
+
+@pytest.mark.parametrize(
+    ("change", "consumer"),
+    [
+        ("XGROUP DELCONSUMER b g ann", "ann"),
+        ("XGROUP DESTROY b g\n XGROUP CREATE b g 0", "ann"),
+        ("DEL b\n XGROUP CREATE b g 0 MKSTREAM", "ann"),
+        ("PING", "bob"),
+    ],
+)
+def test_a_poll_of_several_streams_claims_for_the_current_consumer(
+    driver: Driver, change: str, consumer: str
+) -> None:
+    driver.script("XGROUP CREATE a g 0 MKSTREAM\n XGROUP CREATE b g 0 MKSTREAM")
+    for _ in range(2):
+        driver.script("XREADGROUP GROUP g ann STREAMS a b > >")
+    driver.script(change)
+    add(driver, 1, key="b")
+
+    driver.script("XREADGROUP GROUP g ann STREAMS a >")
+    driver.script(f"XREADGROUP GROUP g {consumer} STREAMS b >")
+
+    assert driver.show("XPENDING b g") == [1, "1-1", "1-1", [[consumer, "1"]]]
+
+
+def test_a_connection_keeps_no_chain_of_ended_attachments(driver: Driver) -> None:
+    driver.script("XGROUP CREATE s g 0 MKSTREAM\n XREADGROUP GROUP g ann STREAMS s >")
+    first = driver.client.attachment
+    for _ in range(3):
+        driver.script("XGROUP CREATE t g 0 MKSTREAM")
+        driver.script("XREADGROUP GROUP g ann STREAMS t >\n DEL t")
+
+    assert first.following.member is None
+    assert first.following.following is None
