@@ -80,7 +80,13 @@ def test_the_same_request_waits_for_what_it_means_now(running: RunningServer) ->
 
 @pytest.mark.parametrize("timeout_ms", [0, 100_000])
 @pytest.mark.parametrize(
-    ("keys", "kept"), [(["s"], 1), (["s", "t"], 0), (["s" * 2000], 0)]
+    ("keys", "kept"),
+    [
+        (["s"], 1),
+        (["s", "t", "s"], 2),
+        ([f"s{number}" for number in range(33)], 0),
+        (["s" * 2000], 0),
+    ],
 )
 def test_who_was_served_keeps_one_short_request_at_most(
     running: RunningServer, timeout_ms: int, keys: list[str], kept: int
@@ -101,7 +107,47 @@ def test_who_was_served_keeps_one_short_request_at_most(
         places = [p for p in things if type(p) is WaitNode and p.waiter is waiter]
         return len(places), bool(waiter.request)
 
-    assert running.look(left) == (kept, kept)
+    assert running.look(left) == (kept, bool(kept))
+
+
+def test_a_repeated_wait_for_several_keys_makes_no_new_queues(
+    running: RunningServer,
+) -> None:
+    client, reader, seen = running.connect(), running.connect(), set()
+
+    def note_objects(server: Server) -> None:
+        for key in server.waiters.keys.values():
+            (queue,) = key.queues[None]
+            seen.update((key, queue, queue.first))
+
+    for key in "s", "t", "u", "s":
+        reader.send("XREAD", "BLOCK", 0, "STREAMS", "s", "t", "u", "$", "$", "$")
+        running.until_blocked(1)
+        running.look(note_objects)
+        added = client.call("XADD", key, "*", "f", "v")
+
+        assert ids(reader.read()) == [added]
+        assert not running.look(lambda server: server.waiters.keys)
+    assert len(seen) == 3 * 3
+
+
+def test_a_repeated_wait_stands_behind_who_came_in_between(
+    running: RunningServer,
+) -> None:
+    client, first, second = (running.connect() for _ in range(3))
+    first.send("BLPOP", "s", "t", 0)
+    running.until_blocked(1)
+    client.call("RPUSH", "s", "a")
+    assert first.read() == [b"s", b"a"]
+
+    second.send("BLPOP", "t", 0)
+    running.until_blocked(1)
+    first.send("BLPOP", "s", "t", 0)
+    running.until_blocked(2)
+    client.call("RPUSH", "t", "b", "c")
+
+    assert (second.read(), first.read()) == ([b"t", b"b"], [b"t", b"c"])
+    assert not running.look(lambda server: server.waiters.keys)
 
 
 @pytest.mark.parametrize("first_ms", [100, 100_000])
