@@ -474,3 +474,36 @@ def test_a_connection_keeps_no_chain_of_ended_attachments(driver: Driver) -> Non
 
     assert first.following.member is None
     assert first.following.following is None
+
+
+# --- large entries, which have one node each
+
+
+def test_a_read_of_large_entries_decodes_no_index(driver: Driver) -> None:
+    for number in range(1, 6):
+        driver.script(f"XADD s {number}-1 f {'v' * 2100}")
+    stream = driver.keyspace.stream(0, b"s")
+    stream.seal()
+    stream.drop_views()
+
+    ids, entries = stream.read_after(1 << 64 | 1, 3, HUGE)
+
+    assert stream._read_view is None
+    assert ids == [number << 64 | 1 for number in (2, 3, 4)]
+    assert entries == [stream.entry(id_) for id_ in ids]
+
+
+@pytest.mark.parametrize("count", [1, 2, 3, 4, 5, 6])
+def test_count_and_maxsize_end_a_read_of_large_and_small_entries(
+    driver: Driver, count: int
+) -> None:
+    for number, size in enumerate([4100, 10, 10, 4100, 4100, 4100, 4100], 1):
+        driver.script(f"XADD s {number}-1 f {'v' * size}")
+    driver.script("XDEL s 5-1")
+    stream = driver.keyspace.stream(0, b"s")
+    stream.seal()
+    ids = [number << 64 | 1 for number in (1, 2, 3, 4, 6, 7)][:count]
+    entries = [stream.entry(id_) for id_ in ids]
+
+    assert stream.read_after(0, count, HUGE) == (ids, entries)
+    assert stream.read_after(0, HUGE, sum(map(len, entries))) == (ids, entries)
