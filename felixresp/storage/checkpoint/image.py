@@ -15,7 +15,6 @@ from typing import Protocol
 
 from felixresp.engine.collections.collection import Collection, CollectionSnapshot
 from felixresp.engine.errors import BadPayload, UnknownTag
-from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stored.eviction import mark_resident
 from felixresp.engine.groups.stored.restoring import (
@@ -36,7 +35,6 @@ from felixresp.engine.payload.packing import pack_id
 from felixresp.engine.scheduling.cron import cron_of
 from felixresp.engine.scheduling.schedule import schedule_of
 from felixresp.engine.scripts import ScriptsSnapshot
-from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.snapshots import (
     GroupSnapshot,
@@ -51,7 +49,7 @@ from felixresp.engine.streams.snapshots import (
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.unique import UniqueValues
 from felixresp.engine.unconfirmed_pops import PopsSnapshot
-from felixresp.storage.base import Corrupt, LaterRelease, Unreadable
+from felixresp.storage.base import Corrupt, LaterRelease
 from felixresp.storage.checkpoint.value_rows import load_values
 from felixresp.storage.formats import records, schedule_codec, window_codec
 from felixresp.storage.formats.fields import describe_unknown
@@ -159,7 +157,7 @@ class Reader:
         try:
             yield
         except (struct.error, BadPayload, LookupError, TypeError, ValueError) as exc:
-            place = _place_of(self.place, self.key)
+            place = records.place_of(self.place, self.key)
             raise LaterRelease(place, describe_unknown(exc)) from exc
 
     @contextmanager
@@ -189,12 +187,8 @@ def open_record(place: str, key: bytes, data: bytes) -> bytes:
     if not data or not records.checksum_ok(key, data):
         raise records.damaged(place, key)
     if not records.is_known(data[0]):
-        records.require_known(data[0], _place_of(place, key))
+        records.require_known(data[0], records.place_of(place, key))
     return data[: -records.CHECK_BYTES]
-
-
-def _place_of(place: str, key: bytes) -> str:
-    return f"{place}, key {key.hex()}"
 
 
 def open_for_copy(place: str, name: str, key: bytes, data: bytes) -> bytes | None:
@@ -273,25 +267,6 @@ def _require_all_records(reader: Reader, group: Group) -> None:
                 f" records in the table {name}: restore a backup"
             )
             raise Corrupt(msg)
-
-
-def load_node(
-    place: str,
-    key: bytes,
-    data: bytes | memoryview | None,
-    node: Evictable,
-    cache: NodeCache,
-) -> None:
-    """Load a node's payload and index. Raises Unreadable, LaterRelease."""
-    try:
-        if data is None or not records.checksum_ok(key, data):
-            raise ValueError
-        if not records.is_known(data[0]):
-            records.require_known(data[0], _place_of(place, key))
-        payload, index = records.decode_payload(node, data)
-    except ValueError:
-        raise Unreadable(records.describe_damage(place, key), node) from None
-    cache.load(node, payload, index)
 
 
 def _load_collections(reader: Reader, collections: dict[bytes, Collection]) -> None:

@@ -32,7 +32,7 @@ _PAYLOAD_HEAD_BYTES: Final = 42  # LMDB's overhead for a payload that shares a p
 # Ways to split a payload, smallest capacity first: (number of slices, slices of that
 # size per page).
 _WAYS: Final = ((1, 2), (3, 5), (2, 3), (3, 4), (4, 5))
-_SUFFIXES: Final = (b"\0", b"\1", b"\2", b"\3")
+_SUFFIXES: Final = [b"\0", b"\1", b"\2", b"\3"]
 
 
 def next_number(last: bytes) -> int:
@@ -84,30 +84,33 @@ class Splitter:
         ]
 
 
-def join[Data: (bytes, memoryview)](
-    data: Data, fetch: Callable[[bytes], Data]
+def join[Data: bytes | memoryview](
+    data: Data, fetch: Callable[[bytes], Data | None]
 ) -> Data | bytes:
     """Reassemble a payload. Its checksum reveals a missing or damaged slice."""
     if len(data) < HEAD_BYTES or data[0] != _MARK:
         return data
-    parts = [data[HEAD_BYTES:]]
+    parts: list[bytes | memoryview] = [data[HEAD_BYTES:]]
     for key in _keys(data):
-        parts.append(fetch(key))
+        if (part := fetch(key)) is not None:
+            parts.append(part)
     return b"".join(parts)
 
 
-def keys_of(key: bytes, data: bytes) -> Sequence[bytes]:
+def keys_of(key: bytes, data: bytes) -> list[bytes]:
     """Return the keys of a payload's slices.
 
     A damaged header gives none, as it might point to another payload's slices.
     """
     if not data or data[0] != _MARK or not checksum_ok(key, data[:HEAD_BYTES]):
-        return ()
+        return []
     return _keys(data)
 
 
-def _keys(data: bytes | memoryview) -> Sequence[bytes]:
+def _keys(data: bytes | memoryview) -> list[bytes]:
+    number: bytes
+    slice_count: int
     _, number, slice_count = _HEAD.unpack_from(data)
     if slice_count == 1:  # By far the most common.
-        return (number + _SUFFIXES[0],)
+        return [number + _SUFFIXES[0]]
     return [number + suffix for suffix in _SUFFIXES[:slice_count]]

@@ -33,6 +33,7 @@ from felixresp.storage.checkpoint.image import (
     WriteFailed,
     open_record,
 )
+from felixresp.storage.checkpoint.payloads import load_node
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks, lmdb_space
@@ -465,19 +466,23 @@ class CheckpointFile:
     def read(self, stream: int, nodes: Iterable[Evictable], cache: NodeCache) -> None:
         """Load the nodes' payloads and indexes. Raises Unreadable."""
         with self.reporting_damage(), self._begin(buffers=True) as txn:
-            db = self._dbs[PAYLOADS]  # After _begin(), which may reopen LMDB.
-            fetch = self._slice_reader(txn)
+            place = str(self._path)
+            payload_of = self._getter(txn, PAYLOADS)
+            slice_of = self._getter(txn, SLICES)
             for node in nodes:
                 key = records.node_key(stream, node.first)
-                data = txn.get(key, db=db)
+                data = payload_of(key)
                 if data is not None:
-                    data = lmdb_chunks.join(data, fetch)
-                image.load_node(str(self._path), key, data, node, cache)
+                    data = lmdb_chunks.join(data, slice_of)
+                load_node(place, key, data, node, cache)
 
-    def _slice_reader(self, txn: lmdb.Transaction[Any]) -> Callable[[bytes], Any]:
-        """Return a function that fetches a slice, or b"" if it is missing."""
-        db = self._dbs[SLICES]
-        return lambda key: txn.get(key, b"", db)
+    def _getter(self, txn: lmdb.Transaction[Any], name: str) -> Callable[[bytes], Any]:
+        """Return a function that fetches a record of the table, or None.
+
+        It uses a cursor, which finds a key on its current page without a search from
+        the tree's root.
+        """
+        return txn.cursor(self._dbs[name]).get
 
     # --- reading records
 
@@ -541,10 +546,10 @@ class CheckpointFile:
             raise self._damaged(why)
 
     def _joined(self, txn: lmdb.Transaction[bytes], payloads: Rows) -> Rows:
-        fetch = self._slice_reader(txn)
         with self.reporting_damage():
+            slice_of = self._getter(txn, SLICES)
             for key, data in payloads:
-                yield key, lmdb_chunks.join(data, fetch)
+                yield key, lmdb_chunks.join(data, slice_of)
 
     # --- writing
 

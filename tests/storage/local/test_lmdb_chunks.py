@@ -17,6 +17,7 @@ from felixresp.storage.formats import records
 from felixresp.storage.formats.records import node_key
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.lmdb_file import CheckpointFile
+from tests.commands.test_hot_path import interpreted_calls
 from tests.storage.harness import JournalHarness
 from tests.support.sweeps import long_after
 
@@ -255,3 +256,37 @@ def test_damage_of_either_part_is_found_and_stays_where_it_is(
     harness.checkpoint()
 
     harness.store.read(stream, cold(harness))
+
+
+# --- the cost of reading large entries, which have one node each
+
+
+def test_loading_more_nodes_enters_no_more_interpreted_functions(
+    harness: JournalHarness,
+) -> None:
+    fill(harness, [2100] * 30)
+    harness.checkpoint()
+    stream, nodes = harness.stream(), cold(harness)
+
+    with interpreted_calls() as for_one:
+        harness.store.read(stream, nodes[:1])
+    with interpreted_calls() as for_many:
+        harness.store.read(stream, nodes[1:])
+
+    assert len(nodes) > 20
+    assert for_many == for_one
+
+
+def test_a_missing_slice_makes_its_node_unreadable(harness: JournalHarness) -> None:
+    fill(harness, [2100] * 5)
+    harness.checkpoint()
+    stream, database, nodes = harness.stream(), harness.store._database, cold(harness)
+    key = node_key(stream.number, nodes[2].first)
+    with database._env.begin(write=True) as txn:
+        head = txn.get(key, db=database._dbs["payloads"])
+        txn.delete(lmdb_chunks.keys_of(key, head)[1], db=database._dbs["slices"])
+
+    with pytest.raises(Unreadable) as found:
+        harness.store.read(stream, nodes)
+
+    assert found.value.node is nodes[2]

@@ -12,6 +12,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.image import Reader, Rows, open_record
+from felixresp.storage.checkpoint.payloads import load_node
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State
 
@@ -123,7 +124,7 @@ class Records(ABC):
                 self._explain_missing()
             for key, node in wanted.items():
                 data = memoryview(found[key]) if key in found else None
-                image.load_node(self.place, key, data, node, cache)
+                load_node(self.place, key, data, node, cache)
 
     def read_frames(self, seq: int) -> list[tuple[int, bytes, str]]:
         """Some frames from ``seq`` on: number, data, and the writing transaction."""
