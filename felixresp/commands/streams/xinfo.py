@@ -221,9 +221,10 @@ def _full_pending(group: Group, ids: Iterable[EntryID]) -> Reply:
     """The rows of a group's PEL. Unowned entries have no delivery time."""
     rows: list[Reply] = []
     for id_ in ids:
-        owner = owner_of(group, id_)
+        handout = group.pending[id_]
+        owner = owner_of(group, id_, handout)
         name = owner.name if owner else name_of_unowned(group, id_)
-        idle_since_ms = group.pending[id_].idle_since_ms if owner else 0
+        idle_since_ms = handout.idle_since_ms if owner else 0
         delivered_at = group.ledger.to_wall_clock(idle_since_ms)
         rows.append([format_id(id_), name, delivered_at, group.deliveries(id_)])
     return rows

@@ -6,7 +6,9 @@ from typing import Any
 
 import pytest
 
+from felixresp.commands.groups.pending import _ID_TEXTS_MAX, _id_texts
 from felixresp.engine.changes import Finished
+from felixresp.protocol.encoder import LARGE_BULK_BYTES, encode
 from tests.commands.decode import NIL
 from tests.commands.driver import Driver
 
@@ -347,3 +349,55 @@ def test_a_refused_autoclaim_changes_nothing(
 ) -> None:
     assert pending.show(line).startswith(text)
     assert not pending.changes
+
+
+# --- the cost of XPENDING's rows
+
+
+def claim_new(driver: Driver, count: int, consumer: str = "ann") -> None:
+    driver.script("XGROUP CREATE s g 0 MKSTREAM")
+    for number in range(1, count + 1):
+        driver.run([b"XADD", b"s", b"%d-1" % number, b"f", b"v"])
+    while driver.show(f"XREADGROUP GROUP g {consumer} STREAMS s >") != NIL:
+        pass
+
+
+@pytest.mark.parametrize("resp", [2, 3])
+@pytest.mark.parametrize("size", [1, 255, 256, LARGE_BULK_BYTES])
+def test_pending_rows_are_encoded_like_other_arrays(
+    driver: Driver, size: int, resp: int
+) -> None:
+    name = b"n" * size
+    claim_new(driver, 3, name.decode())
+    driver.script("XACK s g 2-1")
+    driver.run(f"XCLAIM s g {name.decode()} 0 3-1 IDLE 5000 RETRYCOUNT 300")
+
+    rows = [[b"1-1", name, 0, 1], [b"3-1", name, 5000, 300]]
+    assert encode(driver.run("XPENDING s g - + 2"), resp) == encode(rows, resp)
+
+
+def test_a_pending_row_is_one_part_of_the_reply(driver: Driver) -> None:
+    claim_new(driver, 10)
+
+    assert len(driver.run("XPENDING s g - + 10").parts) == 10
+
+
+def test_an_id_that_is_listed_again_is_not_formatted_again(driver: Driver) -> None:
+    claim_new(driver, 10)
+    _id_texts.clear()
+    driver.script("XPENDING s g - + 10")
+    texts = list(_id_texts.values())
+
+    driver.script("XPENDING s g - + 10")
+
+    assert len({*map(id, texts), *map(id, _id_texts.values())}) == 10
+
+
+def test_the_cache_of_listed_ids_has_a_limit(driver: Driver) -> None:
+    count = _ID_TEXTS_MAX + 10
+    claim_new(driver, count)
+
+    rows = driver.show(f"XPENDING s g - + {count}")
+
+    assert [row[0] for row in rows] == [f"{n}-1" for n in range(1, count + 1)]
+    assert len(_id_texts) <= _ID_TEXTS_MAX

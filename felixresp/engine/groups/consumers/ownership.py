@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from felixresp.engine.groups.claims import is_held_back, still_claimed
-from felixresp.engine.groups.consumers.handouts import NACKS, Consumer
+from felixresp.engine.groups.consumers.handouts import NACKS, Consumer, HandOut
 from felixresp.engine.groups.consumers.held import held_from
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MIN_ID, EntryID
@@ -31,16 +31,18 @@ def room_for_expired(group: Group) -> int:
     return max(group.room_in_flight, 0)
 
 
-def owner_of(group: Group, id_: EntryID) -> Consumer | None:
-    if id_ in group.owed and not room_for_expired(group):
+def owner_of(group: Group, id_: EntryID, handout: HandOut) -> Consumer | None:
+    """The owner of a pending entry, whose hand-out is ``handout``."""
+    # The length is tested first, because hashing an ID is slow.
+    if len(group.owed) > 0 and id_ in group.owed and not room_for_expired(group):
         return None
-    return group.pending[id_].consumer
+    return handout.consumer
 
 
 def owned_from(group: Group, consumer: Consumer, start: EntryID) -> Iterator[EntryID]:
     """Yield the consumer's IDs from ``start`` on, ascending."""
     for id_ in held_from(group, consumer, start):
-        if owner_of(group, id_) is consumer:
+        if owner_of(group, id_, group.pending[id_]) is consumer:
             yield id_
 
 
