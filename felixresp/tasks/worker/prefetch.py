@@ -18,6 +18,7 @@ from felixresp.tasks.worker.ipc import Finished
 _TARGET_S = 0.02
 # After prefetching has proved wrong, about this many short jobs must end first.
 _PENALTY = 1000
+_SHORTAGE_PENALTY = 100  # The same, after a prefetch that has found no job.
 _LIMITED_S = 5.0  # How long a stream counts as limited before the worker asks again.
 
 
@@ -81,7 +82,9 @@ class Prefetch:
 
         With few ordering keys it never has more, and further polls would be in vain.
         """
-        self._credit = min(self._credit, max(waiting, 0))
+        is_in_vain = self.count > 0 and waiting <= 0
+        credit_max = -_SHORTAGE_PENALTY if is_in_vain else max(waiting, 0)
+        self._credit = min(self._credit, credit_max)
 
     def note_end(self, report: Finished, held_s: float) -> None:
         if not report.task:

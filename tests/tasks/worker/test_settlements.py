@@ -51,7 +51,9 @@ async def holding(app, count):
     running = asyncio.create_task(claims.run())
     try:
         async with asyncio.timeout(WAIT_S):
-            yield pool, claims, await claims.poll(count, block=False)
+            jobs = await claims.poll(count, block=False)
+            claims.note_backlog(has_backlog=True)
+            yield pool, claims, jobs
     finally:
         running.cancel()
         await pool.close()

@@ -74,7 +74,9 @@ def test_a_poll_blocks_only_after_one_has_found_a_free_slot():
         return []
 
     supervisor = Supervisor(Options("shop"))
-    supervisor._claims["calls"] = SimpleNamespace(held=0, poll=poll, is_limited=None)
+    supervisor._claims["calls"] = SimpleNamespace(
+        held=0, poll=poll, is_limited=None, note_backlog=dict
+    )
     supervisor._prefetch["calls"] = Prefetch(0, {})
     supervisor._minimum_delays.by_stream["calls"] = 5
 

@@ -93,6 +93,10 @@ class Pool:
         self._is_draining = False
         self._is_closed = asyncio.Event()
 
+    @property
+    def running(self) -> int:
+        return min(self.job_count, self.slots)
+
     def all_processes(self) -> list[Process]:
         return self._shared + self._isolated
 

@@ -189,7 +189,7 @@ class Process:
         if self.jobs and self._pipe_fd is not None and not is_dying:
             for report in report_pipe.read(self._pipe_fd):
                 self.quiet_reports += 1
-                self._on_report(self, report)
+                self._pass_on(report)
 
     def release(self, place: int) -> ipc.Assignment:
         job = self.jobs.pop(place)

@@ -126,13 +126,15 @@ def test_only_a_backlog_with_known_limits_is_prefetched():
     assert counts == [(0, False), (0, True), (0, False)]
 
 
-def test_no_more_is_prefetched_than_the_stream_had():
+@pytest.mark.parametrize(("waiting", "count"), [(14, 15), (0, 0)])
+def test_no_more_is_prefetched_than_the_stream_had(waiting, count):
     prefetch = after_jobs(0.001)
     prefetch.note_poll([job()], has_backlog=True, is_limited=False)
 
-    prefetch.note_shortage(14)
+    prefetch.note_shortage(waiting)
+    prefetch.note_end(Finished(0, "done", Settlement("ACK"), "t"), held_s=0)
 
-    assert prefetch.count == 14
+    assert prefetch.count == count
 
 
 def test_limits_that_cannot_be_read_cheaply_count_as_limits():

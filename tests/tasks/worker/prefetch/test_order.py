@@ -104,12 +104,16 @@ def test_a_kill_repeats_no_finished_job_and_costs_one_attempt(backlog, client, t
 
 
 @pytest.mark.slow
-def test_a_lone_job_after_a_backlog_waits_for_no_timer(backlog, client):
+@pytest.mark.parametrize("slots", [1, SLOTS])
+def test_a_lone_job_after_a_backlog_waits_for_no_timer(backlog, client, slots):
     backlog.add(plain, WARM_UP)
-    before = "short_jobs._CHECK_S = supervisor._CHECK_S = 1000"
-    backlog.start("--queues=default", before=before)
+    before = (
+        "from felixresp.tasks.worker.claims import settlements\n"
+        "short_jobs._CHECK_S = supervisor._CHECK_S = settlements._LINGER_S = 1000"
+    )
+    backlog.start("--queues=default", f"--concurrency={slots}", before=before)
     backlog.wait_until_done()
 
-    for _ in range(3):
+    for _ in range(10):
         until(lambda: client.info("clients")["blocked_clients"] == 1)
         assert plain.enqueue("lone").result(WAIT_S) is None
