@@ -38,7 +38,7 @@ def _work(name: Annotated[str, AfterValidator(_crash_if_told)]) -> None:
         os._exit(7)
     elif name == "freeze":
         Path("pid").write_text(f"{os.getpid()}\n")
-        os.kill(os.getpid(), signal.SIGSTOP)
+        signal.raise_signal(signal.SIGSTOP)
     elif name == "gil":  # This holds the GIL until the test opens the FIFO.
         ctypes.PyDLL(None).open(b"fifo", os.O_RDONLY)
 
