@@ -107,3 +107,26 @@ def test_a_job_within_its_timeout_is_not_overdue(app):
 
     get = "XGROUP", "CONFIG", "GET", "default", "workers", "overdue-ms"
     assert app.server.call(*get) == ["overdue-ms", "3660000"]
+
+
+@pytest.mark.slow
+def test_an_async_jobs_arguments_are_freed_without_a_collection(
+    start, client, tmp_path
+):
+    (tmp_path / "shop.py").write_text(
+        "import gc, weakref\n"
+        "from felixresp.tasks import App\n"
+        "app, alive = App(), weakref.WeakValueDictionary()\n"
+        "@app.task(name='ship')\n"
+        "async def ship(number: int, items: set[int]) -> None:\n"
+        "    gc.disable()\n"
+        "    alive[number] = items\n"
+        "    print(len(alive), file=open('alive', 'a'), flush=True)\n"
+    )
+    worker = start("--concurrency=1", "--no-prefetch", app="shop")
+
+    for number in range(20):
+        client.xadd("default", {"task": "ship", "args": f"[{number}, [1]]"})
+    until(lambda: len(worker.pids("alive")) == 20)
+
+    assert max(worker.pids("alive")) <= 2

@@ -65,6 +65,7 @@ def test_a_declared_task_with_few_attempts_excludes_its_queue(backlog):
 
 @pytest.mark.slow
 def test_jobs_with_few_attempts_do_not_wait_in_another_queue(backlog):
+    backlog.add(fragile.using(queue="default"), ["a"])  # The worker learns of the task.
     backlog.add(plain, WARM_UP)
     backlog.add(fragile.using(queue="default"), HANGING)
     backlog.start()

@@ -12,6 +12,12 @@ from tests.tasks.worker.prefetch.short import coroutine, hasty, plain, timed
 
 pytestmark = pytest.mark.slow
 
+# All jobs are quick and stay so, and the slow check for frozen processes never runs.
+ONE_AT_A_TIME = """
+from felixresp.tasks.worker.pool import quick_jobs
+quick_jobs._QUICK_S = quick_jobs._LONG_S = supervisor._CHECK_S = 1000
+quick_jobs._ENDED_MIN = 0
+"""
 all_kinds = pytest.mark.parametrize(
     "task", [plain, coroutine, timed], ids=["def", "async", "timeout"]
 )
@@ -41,8 +47,7 @@ def test_a_frozen_process_loses_its_waiting_jobs(backlog, client, tmp_path, task
     os.mkfifo(tmp_path / "fifo")
     names = numbered(500)
     backlog.add(task, [*WARM_UP, how, *names])
-    # With a single slot, all other jobs are behind that one.
-    worker = backlog.start("--concurrency=1" if task is plain else "--concurrency=2")
+    worker = backlog.start("--concurrency=2", before=ONE_AT_A_TIME)
     until(lambda: how in backlog.starts())
     until(lambda: len(backlog.held()) > 2)
 
