@@ -131,6 +131,29 @@ def test_a_repeated_wait_for_several_keys_makes_no_new_queues(
     assert len(seen) == 3 * 3
 
 
+def test_each_wait_with_claim_gets_a_new_queue(
+    running: RunningServer,
+) -> None:
+    client, reader = running.connect(), running.connect()
+    client.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+    client.call("XADD", "s", "*", "f", "v")
+    client.call("XREADGROUP", "GROUP", "g", "other", "STREAMS", "s", ">")
+    wait = "XREADGROUP", "GROUP", "g", "me", "BLOCK", 0, "CLAIM", 3_600_000
+    queues = []
+
+    def note_queue(server: Server) -> None:
+        queues.extend(server.waiters.keys[0, b"s"].queues[b"g"])
+
+    for _ in range(3):
+        reader.send(*wait, "STREAMS", "s", ">")
+        running.until_blocked(1)
+        running.look(note_queue)
+        client.call("XADD", "s", "*", "f", "v")
+        reader.read()
+
+    assert len(set(queues)) == 3  # A queue that comes back revives its old retries.
+
+
 def test_a_repeated_wait_stands_behind_who_came_in_between(
     running: RunningServer,
 ) -> None:
