@@ -15,10 +15,10 @@ from felixresp.tasks.worker.ipc import Finished
 
 # The worker aims for this average time from a job's claim to its end. So it prefetches
 # nothing of a stream whose jobs take longer.
-_TARGET_S = 0.02
+SHORT_S = 0.02
 # After prefetching has proved wrong, about this many short jobs must end first.
 _PENALTY = 1000
-_SHORTAGE_PENALTY = 100  # The same, after a prefetch that has found no job.
+_SMALL_PENALTY = 100  # The same, if it has found no job, or one of an unknown task.
 _LIMITED_S = 5.0  # How long a stream counts as limited before the worker asks again.
 
 
@@ -40,7 +40,7 @@ class Prefetch:
 
     def __init__(self, count_max: int, max_attempts: dict[str, int]) -> None:
         self._count_max = count_max
-        # By task, for those that this worker has run. All streams share this.
+        # By task, for those that are declared or have run. All streams share this.
         self._max_attempts = max_attempts
         self._credit = 0.0
         self._is_allowed = False  # The last poll has found nothing against it.
@@ -73,7 +73,7 @@ class Prefetch:
         for job in jobs:
             max_attempts = self._max_attempts.get(job.task)
             if max_attempts is None:
-                self._is_allowed = False
+                self._credit = min(self._credit, -_SMALL_PENALTY)
             elif _must_not_wait(job, max_attempts):
                 self.back_off()
 
@@ -83,14 +83,14 @@ class Prefetch:
         With few ordering keys it never has more, and further polls would be in vain.
         """
         is_in_vain = self.count > 0 and waiting <= 0
-        credit_max = -_SHORTAGE_PENALTY if is_in_vain else max(waiting, 0)
+        credit_max = -_SMALL_PENALTY if is_in_vain else max(waiting, 0)
         self._credit = min(self._credit, credit_max)
 
     def note_end(self, report: Finished, held_s: float) -> None:
         if not report.task:
             return
         self._max_attempts[report.task] = report.max_attempts
-        credit = self._credit + 1 - held_s / _TARGET_S
+        credit = self._credit + 1 - held_s / SHORT_S
         self._credit = min(max(credit, -_PENALTY), self._count_max)
 
     def back_off(self) -> None:

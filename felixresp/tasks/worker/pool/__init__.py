@@ -139,10 +139,7 @@ class Pool:
     def run(self, jobs: list[Assignment]) -> None:
         self.job_count += len(jobs)
         for job in jobs:
-            if job.delivery.task in self._timed_tasks or _was_killed(job.delivery):
-                self._to_isolate.append(job)
-            else:
-                self._to_share.append(job)
+            self._queue_for(job).append(job)
         self._assign()
         if jobs and jobs[0].is_prefetched:
             self._short_jobs.watch()
@@ -167,7 +164,7 @@ class Pool:
 
     def announce_shutdown(self) -> None:
         self._is_draining = True
-        self._short_jobs.revoke_all()
+        self._short_jobs.give_back_all()
 
         # Nack the jobs with a timeout that still wait for a process, so that another
         # worker can start them now.
@@ -296,7 +293,6 @@ class Pool:
 
     def _isolate(self, job: Assignment, *, first: bool = False) -> None:
         """Start a job again, in a process of its own."""
-        job.is_prefetched = False  # Other jobs must not wait in that process.
         if job.is_cancelled:
             self._drop_cancelled(job)
         elif first:
@@ -316,7 +312,9 @@ class Pool:
             process.failed[report.report.place] = report.report
             return
         elif isinstance(report, ipc.Isolate):
-            self._on_timed_task(self._release(process, report.place))
+            self._timed_tasks.add(process.jobs[report.place].delivery.task)
+            self._isolate(self._release(process, report.place))
+            self._short_jobs.watch()
         elif isinstance(report, ipc.Overdue) and report.is_abandoned:
             self._on_abandoned(process, report)
         elif isinstance(report, ipc.Overdue):
@@ -347,13 +345,6 @@ class Pool:
             self._has_crashed = False
         if self._is_draining:
             process.tell(ipc.SHUTDOWN)
-
-    def _on_timed_task(self, job: Assignment) -> None:
-        self._timed_tasks.add(job.delivery.task)
-        if job.is_prefetched:
-            self.take_back([job], None)
-        else:
-            self._isolate(job)
 
     def _on_abandoned(self, process: Process, report: ipc.Overdue) -> None:
         process.recycle("an async job has ignored its cancellation")
@@ -403,24 +394,32 @@ class Pool:
                 if not job.is_cancelled:
                     text = "%s starts again: its process %s"
                     log.warning(text, label(job.delivery), how)
+                job.is_prefetched = False  # It must neither wait nor be given back.
                 self._isolate(job)
 
         for place in list(process.jobs):
             self._release(process, place)
 
-    def take_back(self, jobs: list[Assignment], process: Process | None) -> None:
-        """Give back jobs that have not started, or end them if they are cancelled."""
-        for job in jobs:
-            if process:
-                self._release(process, job.place)
+    def unassign(self, process: Process, jobs: list[Assignment]) -> None:
+        """Let jobs that a process will not start be the next to get another one."""
+        for job in reversed(jobs):
+            self._release(process, job.place)
             if job.is_cancelled:
                 self._drop_cancelled(job)
             else:
-                self.job_count -= 1
-                self._listener.on_taken_back(job)
+                self._queue_for(job).appendleft(job)
 
-        if process and process.is_ready and process.is_recycled and not process.jobs:
+        if process.is_ready and process.is_recycled and not process.jobs:
             process.end()
+        self._short_jobs.watch()
+
+    def give_back_waiting(self, job: Assignment) -> None:
+        self.job_count -= 1
+        self._listener.on_taken_back(job)
+
+    def _queue_for(self, job: Assignment) -> deque[Assignment]:
+        needs_kill = job.delivery.task in self._timed_tasks or _was_killed(job.delivery)
+        return self._to_isolate if needs_kill else self._to_share
 
     # --- processes
 
@@ -432,7 +431,7 @@ class Pool:
         """Tell whether to start one more, if ``wanted`` jobs could use one."""
         usable = [process for process in self._isolated if not process.is_recycled]
         starting = sum(not process.has_loaded for process in usable)
-        if starting >= min(wanted, _STARTING_MAX):
+        if starting >= min(wanted, _STARTING_MAX) or len(usable) >= self.slots:
             return False
 
         has_memory = self._memory.allows(self.processes, starting + 1)
@@ -464,7 +463,7 @@ class Pool:
     async def _run_process(self, processes: list[Process], process: Process) -> None:
         """Run a process until it ends, then deal with its jobs and replace it."""
         how = await process.run()
-        self.take_back(process.untouched_jobs(), process)
+        self.unassign(process, process.untouched_jobs())
         if len(process.jobs) > 1 and not process.is_ending:
             # These jobs will start again, so first learn which of them are cancelled.
             await self._listener.check_for_cancels(list(process.jobs.values()))

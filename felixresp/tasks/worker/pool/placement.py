@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
 
 from felixresp.tasks.worker.ipc import Assignment
@@ -20,7 +21,8 @@ def place(
 
     def assign_next(process: Process) -> Assignment:
         job = jobs.popleft()
-        if process in may_batch:
+        # A poll that waited for a batch in isolated processes would wait for each.
+        if process in may_batch and (job.is_prefetched or not process.is_isolated):
             quick.note_start(job)
         else:
             job.is_quick = False
@@ -55,4 +57,6 @@ def _lets_jobs_wait(process: Process) -> bool:
     """Tell whether a slot of the process will be free soon. That is likely if its
     latest job is a prefetched one, since those are short."""
     latest = next(reversed(process.jobs.values()), None)
-    return latest is not None and latest.is_prefetched and process.takes_jobs
+    if latest is None or not latest.is_prefetched:
+        return False
+    return process.takes_jobs and not process.is_stuck(time.monotonic())

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
-from itertools import count
+from itertools import count, islice
 
 from felixresp.system.memory_file import file_in_memory
 from felixresp.tasks.errors import WorkerLost, timed_out
@@ -21,6 +21,7 @@ from felixresp.tasks.worker.job_log import log_long_run
 from felixresp.tasks.worker.options import Options, log
 from felixresp.tasks.worker.pool.preload import Fork, Preloader
 from felixresp.tasks.worker.pool.spawning import describe_exit, kill_group, spawn
+from felixresp.tasks.worker.prefetch import SHORT_S
 
 KILLED = "Its process was killed."
 _MODULE = "felixresp.tasks.worker.child"
@@ -213,14 +214,20 @@ class Process:
             if job.is_prefetched and not self._activity.is_taken(job):
                 yield job
 
+    def is_stuck(self, now: float) -> bool:
+        """Tell whether all the slots that it uses have jobs that are not short."""
+        began = self._activity.began
+        places = islice(self.jobs, self.used_slots)
+        return all(0 < began[place] < now - SHORT_S for place in places)
+
     def revoke(self, job: ipc.Assignment) -> None:
         """Keep it from starting the job, unless it is just taking it."""
         self._activity.offered[job.place] = 0
         self._revoked_at.setdefault(job.place, time.monotonic())
 
     def revoke_waiting(self) -> None:
-        self._stalled_at = time.monotonic()
         for job in self.waiting_jobs():
+            self._stalled_at = time.monotonic()
             self.revoke(job)
 
     @property
@@ -398,7 +405,9 @@ class Process:
     def _with_error(self, place: int, error: Exception) -> ipc.Assignment:
         began = self._activity.began[place]
         took_s = time.monotonic() - began if began else 0
-        return replace(self.jobs[place], error=error, took_s=took_s)
+        return replace(
+            self.jobs[place], error=error, took_s=took_s, is_prefetched=False
+        )
 
     def _kill_late(self) -> None:
         if self.is_ready:

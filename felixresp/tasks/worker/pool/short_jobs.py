@@ -1,14 +1,14 @@
 """Check on the quick and the prefetched jobs, every few milliseconds.
 
-A prefetched job that gets no slot soon is taken back, for any worker to run. That needs
-no help from its process, which may be frozen, or in a call into C that holds the GIL:
+A prefetched job that waits behind long jobs is revoked, and goes to another process. If
+it gets no slot soon, it returns to its queue, for any worker to run. That needs no help
+from its process, which may be frozen, or in a call into C that holds the GIL:
 ``ipc.Activity.take`` says why the process cannot start the job later.
 """
 
 from __future__ import annotations
 
 import asyncio
-import math
 import time
 from collections import deque
 from collections.abc import Iterable
@@ -25,7 +25,9 @@ _WAIT_MAX_S = 0.1  # The longest that a prefetched job waits for a slot.
 class Owner(Protocol):
     def all_processes(self) -> list[Process]: ...
 
-    def take_back(self, jobs: list[Assignment], process: Process | None) -> None: ...
+    def unassign(self, process: Process, jobs: list[Assignment]) -> None: ...
+
+    def give_back_waiting(self, job: Assignment) -> None: ...
 
     def assign_and_wake(self) -> None: ...
 
@@ -39,6 +41,7 @@ class ShortJobs:
         self._pool = pool
         self._queues = queues
         self._quick_jobs = quick_jobs
+        self._is_draining = False
         self._timer: asyncio.TimerHandle | None = None
 
     def watch(self) -> None:
@@ -47,41 +50,51 @@ class ShortJobs:
         if not self._timer:
             self._timer = asyncio.get_running_loop().call_later(_CHECK_S, self._check)
 
-    def revoke_all(self) -> None:
-        self._revoke_waiting(claimed_before=math.inf)
+    def give_back_all(self) -> None:
+        """Let no prefetched job wait any longer, from now on."""
+        self._is_draining = True
+        for process in self._pool.all_processes():
+            process.revoke_waiting()
+        self._check_queues()
         self.watch()
 
     def _check(self) -> None:
         self._timer = None
-        # Look for waiting jobs before collecting. If none is left, the reports that
-        # were written without a wake are all in the pipes by now.
-        needs_check = self._revoke_waiting(time.monotonic() - _WAIT_MAX_S)
+        is_any_waiting = False
         for process in self._pool.all_processes():
-            process.collect()
-            self._quick_jobs.check(process)
-            if revoked := process.revoked_jobs():
-                self._pool.take_back(revoked, process)
-            needs_check |= process.has_revoked_jobs
+            is_any_waiting |= self._check_process(process)
+        is_any_waiting |= self._check_queues()
 
-        if needs_check or self._quick_jobs.are_running:
+        if is_any_waiting or self._quick_jobs.are_running:
             self.watch()
         self._pool.assign_and_wake()
 
-    def _revoke_waiting(self, claimed_before: float) -> bool:
-        """Revoke each prefetched job that was claimed before that time, and those that
-        wait behind it. Return whether any job was waiting."""
-        is_any_waiting = False
-        for process in self._pool.all_processes():
-            if oldest := next(process.waiting_jobs(), None):
-                is_any_waiting = True
-                if oldest.since < claimed_before:
-                    process.revoke_waiting()
+    def _check_process(self, process: Process) -> bool:
+        """Collect its reports, and revoke late jobs. Return whether any was waiting."""
+        # Look for a waiting job before collecting. If there is none, all reports that
+        # will come without a wake are in the pipe by now.
+        oldest = next(process.waiting_jobs(), None)
+        process.collect()
+        self._quick_jobs.check(process)
 
+        if revoked := process.revoked_jobs():
+            self._pool.unassign(process, revoked)
+        elif oldest and (self._is_late(oldest) or process.is_stuck(time.monotonic())):
+            process.revoke_waiting()
+        return oldest is not None or process.has_revoked_jobs
+
+    def _check_queues(self) -> bool:
+        """Give back their prefetched jobs if one is late. Tell whether any is left."""
+        is_any_waiting = False
         for queue in self._queues:
-            if prefetched := [job for job in queue if job.is_prefetched]:
+            prefetched = [job for job in queue if job.is_prefetched]
+            if any(map(self._is_late, prefetched)):
+                for job in prefetched:
+                    queue.remove(job)
+                    self._pool.give_back_waiting(job)
+            elif prefetched:
                 is_any_waiting = True
-                if prefetched[0].since < claimed_before:
-                    for job in prefetched:
-                        queue.remove(job)
-                    self._pool.take_back(prefetched, None)
         return is_any_waiting
+
+    def _is_late(self, job: Assignment) -> bool:
+        return self._is_draining or job.since < time.monotonic() - _WAIT_MAX_S

@@ -13,7 +13,7 @@ _CLOCK = """
 import math, os, types
 from felixresp.tasks.worker import prefetch, supervisor
 from felixresp.tasks.worker.pool import short_jobs
-prefetch._TARGET_S = 1000
+prefetch.SHORT_S = 1000
 now = lambda: math.inf if os.path.exists("late") else -math.inf
 short_jobs.time = types.SimpleNamespace(monotonic=now)
 """
@@ -51,6 +51,10 @@ class Backlog:
 
     def wait_until_done(self):
         until(lambda: self._client.xlen("default") == 0)
+
+    def nacks(self):
+        stats = self._client.info("commandstats")
+        return stats.get("cmdstat_xnack", {"calls": 0})["calls"]
 
     def move_clock(self):
         (self._directory / "late").touch()

@@ -4,11 +4,11 @@ import pytest
 
 from felixresp.tasks.execution import Delivery, Settlement, suspects
 from felixresp.tasks.worker.claims.limits import has_limits
-from felixresp.tasks.worker.ipc import Finished
+from felixresp.tasks.worker.ipc import WAITING_MAX, Finished
 from felixresp.tasks.worker.prefetch import Prefetch
 from tests.support.waiting import until
 from tests.tasks.worker.prefetch.conftest import SLOTS, WARM_UP
-from tests.tasks.worker.prefetch.short import app, fragile, plain
+from tests.tasks.worker.prefetch.short import app, coroutine, fragile, plain
 
 HANGING = ["hang"] * 300
 LIMITS = {
@@ -65,7 +65,6 @@ def test_a_declared_task_with_few_attempts_excludes_its_queue(backlog):
 
 @pytest.mark.slow
 def test_jobs_with_few_attempts_do_not_wait_in_another_queue(backlog):
-    backlog.add(fragile.using(queue="default"), ["a"])  # The worker learns of the task.
     backlog.add(plain, WARM_UP)
     backlog.add(fragile.using(queue="default"), HANGING)
     backlog.start()
@@ -81,6 +80,30 @@ def test_jobs_that_were_lost_with_a_worker_do_not_wait(backlog, client):
     backlog.start()
 
     assert backlog.wait_until_stuck("hang", left=len(HANGING)) == 0
+
+
+@pytest.mark.slow
+def test_the_first_job_of_a_declared_task_may_wait(backlog):
+    backlog.add(plain, WARM_UP)
+    backlog.add(coroutine, HANGING)
+    nacks = backlog.nacks()
+    backlog.start("--queues=default")
+
+    assert backlog.wait_until_stuck("hang", left=len(HANGING)) > 0
+    assert backlog.nacks() == nacks
+
+
+@pytest.mark.slow
+def test_a_job_of_an_unknown_task_is_not_prefetched_again_and_again(backlog, client):
+    backlog.add(plain, WARM_UP)
+    client.xadd("default", {"task": "unknown"})
+    backlog.add(plain, WARM_UP)
+    nacks = backlog.nacks()
+    backlog.start("--queues=default")
+
+    until(lambda: client.xlen("default") == 1)
+
+    assert backlog.nacks() - nacks <= 4 * WAITING_MAX
 
 
 def job(task="t", attempt=1, **more):

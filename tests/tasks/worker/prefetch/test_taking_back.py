@@ -137,6 +137,16 @@ def test_the_end_of_a_process_fails_only_its_cause(backlog, client, task, name, 
     assert repeats <= (SLOTS if task is plain else int(name == "bomb"))
 
 
+def test_jobs_behind_a_long_one_move_to_another_process(backlog, client):
+    backlog.add(timed, WARM_UP + ["hang"] + ["b"] * 500)
+    real_clock = "import time; short_jobs.time = time; short_jobs._WAIT_MAX_S = 1000"
+    backlog.start("--concurrency=2", "--queues=default", before=real_clock)
+
+    until(lambda: client.xlen("default") == 1)
+
+    assert backlog.starts().count("b") == 500
+
+
 def test_jobs_wait_in_isolated_processes(backlog):
     backlog.add(timed, WARM_UP + ["hang"] * 500)
     backlog.start("--concurrency=2")
