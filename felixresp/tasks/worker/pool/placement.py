@@ -21,7 +21,8 @@ def place(
 
     def assign_next(process: Process) -> Assignment:
         job = jobs.popleft()
-        # A poll that waited for a batch in isolated processes would wait for each.
+        # Polls wait for quick jobs. An isolated process has only one of them, unless
+        # they are prefetched, so that wait would gain nothing.
         if process in may_batch and (job.is_prefetched or not process.is_isolated):
             quick.note_start(job)
         else:
@@ -40,7 +41,8 @@ def place(
 
     # Further prefetched jobs wait in the process with the fewest jobs.
     slow = 0
-    sizes = {one: len(one.jobs) for one in processes if _lets_jobs_wait(one)}
+    candidates = processes if jobs else []
+    sizes = {one: len(one.jobs) for one in candidates if _lets_jobs_wait(one)}
     while jobs and jobs[0].is_prefetched and sizes:
         process = min(sizes, key=sizes.__getitem__)
         slow += not assign_next(process).is_quick
