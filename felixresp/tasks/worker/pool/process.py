@@ -426,6 +426,8 @@ class Process:
                         await self._has_exited.wait()
                     if report == ipc.COLLECT:
                         self.collect()
+                    elif type(report) is tuple:
+                        self._pass_on(ipc.unflatten_done(report))
                     elif isinstance(report, ipc.Held):
                         self._held[report.report.place] = report.report
                     else:
