@@ -47,6 +47,7 @@ def test_the_reference_has_every_option_with_its_default():
     )
     defaults = vars(parser().parse_args(["shop:app"]))
     del defaults["app"]
+    defaults["no_prefetch"] = not defaults.pop("prefetch")
 
     for name, default in defaults.items():
         shown = rows.pop(name.replace("_", "-"))
