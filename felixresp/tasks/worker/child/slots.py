@@ -66,10 +66,9 @@ class Slots:
 
     def stop_taking_turns(self) -> None:
         """Let the next jobs start together, since a quick one has turned out slow."""
-        offered = self._activity.offered
         with self._lock:
             self._quick_place = None
-            jobs = (job for job, _ in self._waiting if offered[job.place] == job.ticket)
+            jobs = (job for job, _ in self._waiting if self._activity.is_offered(job))
             for job in islice(jobs, self._activity.slots):
                 job.is_quick = False
 

@@ -90,7 +90,7 @@ class Pool:
         # The last isolated process has failed to load the application.
         self._cannot_isolate = False
         self._has_warned = False
-        self._is_draining = False
+        self.is_draining = False
         self._is_closed = asyncio.Event()
 
     @property
@@ -163,7 +163,7 @@ class Pool:
                     self._drop_cancelled(job)
 
     def announce_shutdown(self) -> None:
-        self._is_draining = True
+        self.is_draining = True
         self._short_jobs.give_back_all()
 
         # Nack the jobs with a timeout that still wait for a process, so that another
@@ -247,7 +247,7 @@ class Pool:
             kept = min(len(self._to_isolate), unused // 2) if has_isolated_jobs else 0
             self._place(self._to_share, self._shared, unused - kept)
 
-        if self._to_share or not (self._is_draining or self._is_closed.is_set()):
+        if self._to_share or not (self.is_draining or self._is_closed.is_set()):
             serving = sum(not process.is_recycled for process in self._shared)
             for _ in range(self._options.processes - serving):
                 self._start(self._shared)
@@ -343,7 +343,7 @@ class Pool:
             self._cannot_isolate = False
         else:
             self._has_crashed = False
-        if self._is_draining:
+        if self.is_draining:
             process.tell(ipc.SHUTDOWN)
 
     def _on_abandoned(self, process: Process, report: ipc.Overdue) -> None:

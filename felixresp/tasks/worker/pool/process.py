@@ -105,10 +105,6 @@ class Process:
         return self._slots - self.used_slots if self.takes_jobs else 0
 
     @property
-    def has_waiting_jobs(self) -> bool:
-        return len(self.jobs) > self.used_slots
-
-    @property
     def resident_bytes(self) -> float:
         return self._activity.resident[0] if self.is_ready else 0
 
@@ -380,13 +376,12 @@ class Process:
             self.kill()
 
     async def _start(self) -> asyncio.subprocess.Process | Fork:
-        slots = self._slots
         self._socket, theirs = socket.socketpair()
         self._pipe_fd, their_pipe_fd = os.pipe()
         os.set_blocking(self._pipe_fd, False)
         with theirs, open(their_pipe_fd, "wb"), open(file_in_memory(), "r+b") as memory:
-            memory.truncate(ipc.Activity.size(slots))
-            self._activity = ipc.Activity(memory.fileno(), slots)
+            memory.truncate(ipc.Activity.size(self._slots))
+            self._activity = ipc.Activity(memory.fileno(), self._slots)
             shared = theirs.fileno(), memory.fileno(), their_pipe_fd
             if self._preloader:
                 self._process = await self._preloader.fork(shared)
@@ -394,7 +389,9 @@ class Process:
                 self._process = await spawn(_MODULE, shared)
 
         self._reader, self._writer = await asyncio.open_connection(sock=self._socket)
-        self._writer.write(ipc.frame((self._options, slots, [os.getcwd(), *sys.path])))
+        self._writer.write(
+            ipc.frame((self._options, self._slots, [os.getcwd(), *sys.path]))
+        )
         return self._process
 
     def _close_pipe(self) -> None:

@@ -66,5 +66,5 @@ class QuickJobs:
         process.quiet_reports = 0
         if is_slow and not self._batch.isdisjoint(process.jobs.values()):
             process.tell(START_WAITING)
-            if not process.has_waiting_jobs:
+            if len(process.jobs) <= process.used_slots:
                 self._batch.difference_update(process.jobs.values())

@@ -23,6 +23,8 @@ _WAIT_MAX_S = 0.1  # The longest that a prefetched job waits for a slot.
 
 
 class Owner(Protocol):
+    is_draining: bool
+
     def all_processes(self) -> list[Process]: ...
 
     def unassign(self, process: Process, jobs: list[Assignment]) -> None: ...
@@ -41,7 +43,6 @@ class ShortJobs:
         self._pool = pool
         self._queues = queues
         self._quick_jobs = quick_jobs
-        self._is_draining = False
         self._timer: asyncio.TimerHandle | None = None
 
     def watch(self) -> None:
@@ -51,8 +52,7 @@ class ShortJobs:
             self._timer = asyncio.get_running_loop().call_later(_CHECK_S, self._check)
 
     def give_back_all(self) -> None:
-        """Let no prefetched job wait any longer, from now on."""
-        self._is_draining = True
+        """Give back all waiting jobs. Call this when the pool begins to drain."""
         for process in self._pool.all_processes():
             process.revoke_waiting()
         self._check_queues()
@@ -97,4 +97,4 @@ class ShortJobs:
         return is_any_waiting
 
     def _is_late(self, job: Assignment) -> bool:
-        return self._is_draining or job.since < time.monotonic() - _WAIT_MAX_S
+        return self._pool.is_draining or job.since < time.monotonic() - _WAIT_MAX_S
