@@ -18,7 +18,8 @@ from felixresp.tasks.worker.ipc import Finished
 SHORT_S = 0.02
 # After prefetching has proved wrong, about this many short jobs must end first.
 _PENALTY = 1000
-_SMALL_PENALTY = 100  # The same, if it has found no job, or one of an unknown task.
+# This many must end after a prefetch that found nothing, or a job of an unknown task.
+_SMALL_PENALTY = 100
 _LIMITED_S = 5.0  # How long a stream counts as limited before the worker asks again.
 
 
@@ -43,7 +44,7 @@ class Prefetch:
         # By task, for those that are declared or have run. All streams share this.
         self._max_attempts = max_attempts
         self._credit = 0.0
-        self._is_allowed = False  # The last poll has found nothing against it.
+        self._is_allowed = False  # The last poll has found a backlog and no limit.
         self.has_backlog = False
         self._limited_until = 0.0
 

@@ -24,7 +24,8 @@ class Slots:
         self._lock = threading.Lock()
         self._waiting: deque[Decoded] = deque()
         self._running: set[int] = set()  # The places of the jobs that have a slot.
-        self._quick_place: int | None = None  # That of the running quick plain job.
+        # The place of the quick plain job whose turn it is.
+        self._quick_place: int | None = None
 
     @property
     def has_waiting(self) -> bool:

@@ -394,14 +394,15 @@ class Pool:
                 if not job.is_cancelled:
                     text = "%s starts again: its process %s"
                     log.warning(text, label(job.delivery), how)
-                job.is_prefetched = False  # It must neither wait nor be given back.
+                # The job must run alone now, so it may neither wait nor be given back.
+                job.is_prefetched = False
                 self._isolate(job)
 
         for place in list(process.jobs):
             self._release(process, place)
 
     def unassign(self, process: Process, jobs: list[Assignment]) -> None:
-        """Let jobs that a process will not start be the next to get another one."""
+        """Take unstarted jobs from a process, and queue them first for another."""
         for job in reversed(jobs):
             self._release(process, job.place)
             if job.is_cancelled:

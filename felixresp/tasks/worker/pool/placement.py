@@ -61,4 +61,4 @@ def _lets_jobs_wait(process: Process) -> bool:
     latest = next(reversed(process.jobs.values()), None)
     if latest is None or not latest.is_prefetched:
         return False
-    return process.takes_jobs and not process.is_stuck(time.monotonic())
+    return process.takes_jobs and not process.has_only_long_jobs(time.monotonic())

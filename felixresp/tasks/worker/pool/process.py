@@ -76,13 +76,15 @@ class Process:
         self._jobs_left = options.max_jobs or math.inf
 
         self._slots = 1 if is_isolated else options.concurrency
-        self.used_slots = 0  # Its further jobs wait for one of these slots.
-        self.quiet_reports = 0  # Those from the pipe, since QuickJobs last looked.
+        # The slots that the process is granted. Its further jobs wait for one of them.
+        self.used_slots = 0
+        # The number of reports from the pipe since the last check of QuickJobs.
+        self.quiet_reports = 0
         self._free_places = list(range(self._slots + ipc.WAITING_MAX))
         self._tickets = count(1)
-        # When each job was revoked that is not taken back yet, by place.
+        # The time of each revocation whose job is not taken back yet, by place.
         self._revoked_at: dict[int, float] = {}
-        # When jobs were revoked for waiting too long; 0 once it has sent a report.
+        # When waiting jobs were last revoked; 0 once the process has sent a report.
         self._stalled_at = 0.0
 
         self._unsent: list[ipc.Assignment] = []
@@ -154,7 +156,7 @@ class Process:
         return f"process {self._process.pid}" if self._process else "a process"
 
     def grant_slot(self) -> None:
-        """Let it run one more job at once, until it has no job for that slot."""
+        """Give the process one more slot, until it has no job for that slot."""
         self.used_slots += 1
         self._activity.granted_slots[0] = self.used_slots
 
@@ -205,19 +207,19 @@ class Process:
     # --- jobs that have not started
 
     def waiting_jobs(self) -> Iterator[ipc.Assignment]:
-        """Yield the prefetched jobs that it has not taken, the oldest first."""
+        """Yield the prefetched jobs that the process has not taken, oldest first."""
         for job in self.jobs.values():
             if job.is_prefetched and not self._activity.is_taken(job):
                 yield job
 
-    def is_stuck(self, now: float) -> bool:
-        """Tell whether all the slots that it uses have jobs that are not short."""
+    def has_only_long_jobs(self, now: float) -> bool:
+        """Tell whether each of its slots has a job that is no longer short."""
         began = self._activity.began
         places = islice(self.jobs, self.used_slots)
         return all(0 < began[place] < now - SHORT_S for place in places)
 
     def revoke(self, job: ipc.Assignment) -> None:
-        """Keep it from starting the job, unless it is just taking it."""
+        """Keep the process from starting the job, unless it is taking the job now."""
         self._activity.offered[job.place] = 0
         self._revoked_at.setdefault(job.place, time.monotonic())
 
@@ -231,14 +233,14 @@ class Process:
         return bool(self._revoked_at)
 
     def revoked_jobs(self) -> list[ipc.Assignment]:
-        """Return the revoked jobs that it will certainly not start."""
+        """Return the revoked jobs that the process will certainly not start."""
         visible_until = time.monotonic() - _VISIBLE_S
         places = [place for place, at in self._revoked_at.items() if at < visible_until]
         jobs = [self.jobs[place] for place in places]
         return [job for job in jobs if not self._activity.is_taken(job)]
 
     def untouched_jobs(self) -> list[ipc.Assignment]:
-        """Return the waiting jobs that cannot be why it has ended."""
+        """Return the waiting jobs that cannot be why the process has ended."""
         decoding = self._activity.decoding[0] if self.jobs else 0
         return [job for job in self.waiting_jobs() if job.ticket != decoding]
 

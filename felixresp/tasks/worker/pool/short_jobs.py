@@ -35,7 +35,10 @@ class Owner(Protocol):
 
 
 class ShortJobs:
-    """``queues`` have the pool's jobs that are not assigned to a process yet."""
+    """Runs the checks on one timer.
+
+    ``queues`` have the pool's jobs that are not assigned to a process yet.
+    """
 
     def __init__(
         self, pool: Owner, queues: Iterable[deque[Assignment]], quick_jobs: QuickJobs
@@ -70,7 +73,7 @@ class ShortJobs:
         self._pool.assign_and_wake()
 
     def _check_process(self, process: Process) -> bool:
-        """Collect its reports, and revoke late jobs. Return whether any was waiting."""
+        """Collect reports, and revoke late jobs. Return whether a job was waiting."""
         # Look for a waiting job before collecting. If there is none, all reports that
         # will come without a wake are in the pipe by now.
         oldest = next(process.waiting_jobs(), None)
@@ -79,12 +82,17 @@ class ShortJobs:
 
         if revoked := process.revoked_jobs():
             self._pool.unassign(process, revoked)
-        elif oldest and (self._is_late(oldest) or process.is_stuck(time.monotonic())):
+        elif oldest and (
+            self._is_late(oldest) or process.has_only_long_jobs(time.monotonic())
+        ):
             process.revoke_waiting()
         return oldest is not None or process.has_revoked_jobs
 
     def _check_queues(self) -> bool:
-        """Give back their prefetched jobs if one is late. Tell whether any is left."""
+        """Give back a queue's prefetched jobs if one of them is late.
+
+        Return whether a job is still waiting.
+        """
         is_any_waiting = False
         for queue in self._queues:
             prefetched = [job for job in queue if job.is_prefetched]
