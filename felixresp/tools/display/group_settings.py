@@ -8,11 +8,23 @@ from collections.abc import Collection, Mapping, Sequence
 from felixresp.diagnosis.notes import pace
 from felixresp.engine.groups.modes import REDIS
 from felixresp.text.escaping import printable
-from felixresp.text.formatting import age, counted, number, period
+from felixresp.text.formatting import counted, period
 from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.queues.groups import as_description
 
 _Row = tuple[str, str]  # A label and a value.
+_COUNT_UNLIMITED = 2**31 - 1  # The libraries store this where 0 is not allowed.
+_COUNT_LIMITS = "max-in-flight", "max-dead-letters", "max-acked-ahead-ranges"
+# What a setting's value means, where it is not the number that it seems to be.
+_MEANINGS = {
+    ("max-attempts", "0"): "no limit",
+    ("key-max-in-flight", "0"): "no limit",
+    ("max-age-ms", "0"): "no limit",
+    ("overdue-ms", "0"): "off",
+    ("late-ms", "0"): "off",
+    ("failing-ms", "0"): "off",
+    ("disconnect-grace-ms", "-1"): "not set",
+}
 
 
 def setting_rows(
@@ -53,7 +65,20 @@ def _chosen_value(group: Description, name: str) -> str:
     if is_redis and f"group_{name.replace('-', '_')}" in REDIS.lifted:
         return "ignored in mode redis"
     value = printable(group.settings.get(name, b"")) or "none"
-    return "0 (no limit)" if (name, value) == ("max-attempts", "0") else value
+    meaning = _meaning(name, value)
+    return f"{value} ({meaning})" if meaning else value
+
+
+def _meaning(name: str, value: str) -> str:
+    if name in _COUNT_LIMITS and int(value) >= _COUNT_UNLIMITED:
+        return "no limit"
+    return _MEANINGS.get((name, value), "")
+
+
+def _count(values: Mapping[str, str], name: str) -> str:
+    """Return a setting that is a count, with all its digits."""
+    value = values.get(name, "0")
+    return _meaning(name, value) or f"{int(value):,}"
 
 
 def _retry_settings(group: Description) -> dict[str, _Row]:
@@ -61,18 +86,23 @@ def _retry_settings(group: Description) -> dict[str, _Row]:
     if values.get("mode") == "redis":
         return {"mode": ("Mode", "redis: claims never expire, and no limit applies")}
 
-    attempts = values.get("max-attempts", "0")
-    in_flight = number(int(values.get("max-in-flight", 0)))
-    dead_letters = number(int(values.get("max-dead-letters", 0)))
     when_full = values.get("dead-letters-full", "block")
     return {
-        "visibility-timeout-ms": ("Visibility timeout", age(group.visibility_ms)),
-        "max-attempts": ("Max attempts", attempts if attempts != "0" else "no limit"),
+        "visibility-timeout-ms": ("Visibility timeout", _visibility(group)),
+        "max-attempts": ("Max attempts", _count(values, "max-attempts")),
         "backoff": ("Backoff", _backoff(values.get("backoff", "auto").split())),
-        "max-in-flight": ("Max in flight", in_flight),
-        "max-dead-letters": ("Max dead letters", dead_letters),
+        "max-in-flight": ("Max in flight", _count(values, "max-in-flight")),
+        "max-dead-letters": ("Max dead letters", _count(values, "max-dead-letters")),
         "dead-letters-full": ("When the DLQ is full", when_full),
     }
+
+
+def _visibility(group: Description) -> str:
+    """Return the setting, and the longer timeout that the group may have learned."""
+    set_ms = int(group.settings.get("visibility-timeout-ms", group.visibility_ms))
+    if group.visibility_ms <= set_ms:
+        return period(set_ms)
+    return f"{period(set_ms)}; learned from the workers: {period(group.visibility_ms)}"
 
 
 def _scheduling_settings(settings: Mapping[str, bytes]) -> dict[str, _Row]:
@@ -83,9 +113,9 @@ def _scheduling_settings(settings: Mapping[str, bytes]) -> dict[str, _Row]:
         return late
 
     text = {name: printable(value) for name, value in settings.items()}
-    key, in_flight = text.get("key-field", ""), int(text.get("key-max-in-flight", 0))
+    key = text.get("key-field", "")
     age_ms = int(text.get("max-age-ms", 0))
-    in_flight_limit = number(in_flight) if in_flight else "no limit"
+    in_flight_limit = _count(text, "key-max-in-flight")
     rows = {
         "key-field": ("Key field", key),
         "key-max-in-flight": ("In flight per key", in_flight_limit if key else ""),
@@ -114,11 +144,15 @@ def _backoff(arguments: Sequence[str]) -> str:
         case ["auto"]:
             return "1 s from the second failure on, doubled, at most 1 min"
         case ["fixed", wait]:
-            return age(int(wait))
+            return period(int(wait))
         case ["linear", wait, cap]:
-            return f"{age(int(wait))} more each time, at most {age(int(cap))}"
-        case ["exponential", wait, factor, cap, *_]:
+            return f"{period(int(wait))} more each time, at most {period(int(cap))}"
+        case ["exponential", wait, factor, cap]:
             times = "doubled" if float(factor) == 2 else f"{factor} times as long"
-            return f"{age(int(wait))}, {times}, at most {age(int(cap))}"
+            return f"{period(int(wait))}, {times}, at most {period(int(cap))}"
+        case ["exponential", *delays, jitter]:
+            text = _backoff(["exponential", *delays])
+            share = f"{100 * float(jitter):g}%"
+            return f"{text}, with a jitter of {share}" if float(jitter) else text
         case _:
             return " ".join(arguments)

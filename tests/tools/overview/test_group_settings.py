@@ -65,3 +65,35 @@ def test_a_limit_that_mode_redis_lifts_is_called_ignored(tools):
 
     for text in shown(tools):
         assert "max-in-flight ignored in mode redis" in text
+
+
+@pytest.mark.parametrize(
+    ("setting", "on_page", "explained"),
+    [
+        ("backoff 'fixed 500'", "Backoff 500 ms", "backoff fixed 500"),
+        ("visibility-timeout-ms 800", "Visibility timeout 800 ms", "timeout-ms 800"),
+        ("visibility-timeout-ms 1900", "Visibility timeout 1,900 ms", "ms 1900"),
+        (
+            "backoff 'linear 1500 90000'",
+            "Backoff 1,500 ms more each time, at most 90 s",
+            "backoff linear 1500 90000",
+        ),
+        (
+            "backoff 'exponential 250 2 3661000 0.25'",
+            "Backoff 250 ms, doubled, at most 3,661 s, with a jitter of 25%",
+            "backoff exponential 250 2 3661000 0.25",
+        ),
+        ("max-in-flight 2147483647", "Max in flight no limit", "2147483647 (no limit)"),
+        ("max-dead-letters 12345678", "Max dead letters 12,345,678", "ers 12345678"),
+        ("rate '12345678 1000'", "Rate 12,345,678 per 1 s", "Rate 12,345,678 per 1 s"),
+        ("max-age-ms 0", "max-age-ms 0 (no limit)", "max-age-ms 0 (no limit)"),
+        ("overdue-ms 0", "overdue-ms 0 (off)", "overdue-ms 0 (off)"),
+    ],
+)
+def test_a_setting_is_shown_exactly(tools, setting, on_page, explained):
+    Stage(tools, setting, jobs=0)
+
+    by_explain, page = shown(tools)
+
+    assert f"{on_page} " in page
+    assert explained in by_explain
