@@ -8,6 +8,8 @@ from enum import Enum
 
 # Labels for what is not a state of XOVERVIEW.
 PAUSED_KEYS = "Paused keys"
+# XOVERVIEW's filter for the queues with a paused group, whatever their state.
+ANY_PAUSED = "any-paused"
 PARTLY_PAUSED = "Partly paused"
 RUN_TWICE = "Jobs run twice"
 OLD_LETTERS = "Dead letters"

@@ -31,6 +31,7 @@ from felixresp.commands.reports.xoverview.lists import (
     list_row,
 )
 from felixresp.commands.reports.xoverview.queues import (
+    ANY_PAUSED,
     ATTENTION,
     DEAD,
     ORDERS,
@@ -129,7 +130,7 @@ class Options:
             pattern = args.bytes()
             self.matches, self.key = matcher(pattern), only_match(pattern)
         elif option == b"STATE":
-            self.state = _one_of((*STATES.values(), ATTENTION, DEAD), args)
+            self.state = _one_of((*STATES.values(), ATTENTION, DEAD, ANY_PAUSED), args)
         elif option == b"SORT":
             self.sort = _one_of(ORDERS, args)
         elif option == b"SKIP":
@@ -161,6 +162,7 @@ def queue_counts(options: Options, ranking: Ranking) -> dict[bytes, Reply]:
         b"states": _state_counts(states),
         b"matching": states[options.state] if options.state else ranking.queues,
         b"queues": ranking.queues,
+        ANY_PAUSED: states[ANY_PAUSED],
     }
 
 
@@ -418,7 +420,7 @@ class _Overview:
             row.retrying, row.dead_letters, row.added_rate, row.finished_rate,
             age_ms(row.oldest_ms, self._now_ms), row.routine_retries,
             long_delay(row.first_wait_ms, row.overdue_run_ms), row.paused_keys,
-            row.is_full or row.trimmed_hour > 0,
+            row.is_full or row.trimmed_hour > 0, row.paused_groups,
         )  # fmt: skip
 
         if options.figures:
@@ -442,6 +444,7 @@ class _Overview:
         yield b"streams", sums.streams
         yield b"states", _state_counts(self._states)
         yield b"matching", self._states[self._options.state]
+        yield ANY_PAUSED, self._states[ANY_PAUSED]
         yield b"waiting", sums.waiting
         yield b"in-work", sums.in_progress
         yield b"oldest", age_ms(sums.oldest_ms, self._now_ms)

@@ -37,6 +37,7 @@ class StreamRow:
         "needs_attention",
         "oldest_ms",
         "overdue_run_ms",
+        "paused_groups",
         "paused_jobs",
         "paused_keys",
         "retrying",
@@ -61,7 +62,7 @@ class StreamRow:
         # The retrying jobs that need no attention: those of paused keys, and those in
         # groups with a failing-ms of 0.
         self.routine_retries = 0
-        self.paused_keys = self.paused_jobs = 0
+        self.paused_groups = self.paused_keys = self.paused_jobs = 0
         self.trimmed_hour = self.unexpected_wait_ms = 0
 
         self.is_at_limit = _is_full_outside_groups(stream)
@@ -108,6 +109,7 @@ class StreamRow:
         else:
             self.routine_retries += status.delayed
 
+        self.paused_groups += status.group.paused
         self.paused_keys += status.paused_keys.keys
         self.paused_jobs += status.paused_keys.jobs
         self.is_at_limit |= status.is_full
