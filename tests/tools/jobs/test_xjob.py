@@ -210,6 +210,17 @@ def test_only_a_move_that_repeats_jobs_is_logged(busy, verb):
     assert line.endswith("rewound group 'g' of stream 's'")
 
 
+def test_add_tells_a_duplicate_and_does_not_log_it(busy):
+    busy.script("XCFGSET s UNIQUE-FIELD u")
+    id_ = busy.show("XJOB ADD s u 1")
+
+    assert busy.show("XJOB ADD s u 1") == id_
+    assert busy.show("XJOB ADD s withstatus u 1") == [id_, "duplicate"]
+    assert len(busy.server.actions) == 1
+    assert busy.show("XJOB ADD s WITHSTATUS u 2")[1] == "added"
+    assert "wrong number of arguments" in busy.show("XJOB ADD s other u 3")
+
+
 def test_each_change_is_logged_with_its_user(busy):
     busy.script("ACL SETUSER ops on >pw ~s +@manage +xjob|add +xadd\nAUTH ops pw")
     id_ = busy.show("XJOB ADD s f v")

@@ -58,6 +58,7 @@ from felixresp.engine.groups.intervention import (
     scheduled,
 )
 from felixresp.engine.ids import MAX_ID, format_id
+from felixresp.engine.streams import unique
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Map, Reply
@@ -231,12 +232,25 @@ def _parse_batch(
 
 def add(ctx: Context, args: Args) -> Reply:
     key, fields = args.bytes(), args.rest()
-    if len(fields) % 2:
+    with_status = len(fields) % 2 == 1
+    if with_status and fields.pop(0).upper() != b"WITHSTATUS":
         raise wrong_arity(_ADD)
+
+    is_duplicate = _has_waiting_duplicate(ctx, key, fields)
     id_ = xadd(ctx, Args([b"XADD", key, b"NOMKSTREAM", b"*", *fields], 1))
-    if isinstance(id_, bytes):
+    if not isinstance(id_, bytes):
+        return id_
+    if not is_duplicate:
         log_action(ctx, f"enqueued job {id_.decode()} in", key, None)
-    return id_
+    return [id_, b"duplicate" if is_duplicate else b"added"] if with_status else id_
+
+
+def _has_waiting_duplicate(ctx: Context, key: bytes, fields: Sequence[bytes]) -> bool:
+    stream = ctx.keyspace.stream(ctx.client.db, key)
+    if stream is None:
+        return False
+    digest = unique.digest_of(stream.settings, fields)
+    return bool(unique.waiting_duplicate(stream, digest, fields, ctx.wall_ms))
 
 
 def _find_queue(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Group | None]:
@@ -336,7 +350,7 @@ def job_row(
 ROWS: tuple[Row, ...] = (
     container("XJOB", "stream", "0.3.0",
               "Inspects and manages a queue's jobs, for operators."),
-    Row("XJOB|ADD key field value [field value ...]",
+    Row("XJOB|ADD key [WITHSTATUS] field value [field value ...]",
         add, -5, "write denyoom @stream", one_key("RW update", at=2),
         "stream", "0.3.0", "O(1)",
         "Enqueues a job in an existing stream, and logs who did.",
