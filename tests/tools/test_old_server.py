@@ -80,6 +80,8 @@ def test_a_tool_refuses_a_server_that_lacks_the_totals(command, port, capsys):
         ("LISTS", "queues --json"),
         ("REASONS", "jobs list mail --state retrying --text ann"),
         ("PAUSEKEY", "pause mail --key ann --yes"),
+        ("WITHSTATUS", "jobs enqueue mail send --yes"),
+        ("any-paused", "queues --state paused"),
         ("KEYS", "keys mail"),
         ("XWORKERS", "workers"),
         ("SHARDS", "backup {file}"),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from argparse import Namespace
 from contextlib import suppress
-from itertools import chain
 
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import Subparsers, describe
@@ -13,11 +12,17 @@ from felixresp.cli.admin.queue_argument import existing_queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.round_trips import fields_of
-from felixresp.job_format import CELERY, GROUP, library_of
+from felixresp.job_format import CELERY, GROUP, job_id_at, library_of
 from felixresp.text.escaping import printable
 from felixresp.tools.display.jobs import content
 from felixresp.tools.queries.connection import Client
-from felixresp.tools.queries.jobs import new_fields, stream_for
+from felixresp.tools.queries.finding import jobs_at
+from felixresp.tools.queries.new_job import (
+    add_job,
+    check_fields,
+    new_fields,
+    stream_for,
+)
 from felixresp.tools.queries.text_replies import as_text
 
 _DESCRIPTION = (
@@ -62,7 +67,8 @@ def _run(server: Client, args: Namespace) -> int:
         os.fsencode, (args.task, args.args, args.kwargs, *args.field)
     )
     try:
-        fields = new_fields(task, positional, keywords, pairs, now)
+        fields = new_fields(task, positional, keywords, pairs, job_id_at(now).encode())
+        check_fields(fields, found, names_task=bool(task))
         key = stream_for(name, [stream.key for stream in streams], fields)
     except ValueError as error:
         raise FatalError(str(error)) from None
@@ -75,15 +81,31 @@ def _run(server: Client, args: Namespace) -> int:
     if not confirmed(f"Enqueue {content(fields)} in {printable(key)}?", args):
         print("Nothing was enqueued.")
         return 1
-    id_ = server.ask("XJOB", "ADD", key, *chain.from_iterable(fields))
-    if id_ is None:
+    added = server.run(add_job(key, fields))
+    if added is None:
         msg = f"nothing was enqueued: {printable(key)} no longer exists"
         raise FatalError(msg)
-    own = {"job_id": dict(fields).get(b"id")} if task else {}
-    where = "" if key == name else f" in {printable(key)}"
-    line = json_line({"id": id_}, **own, key=key)
-    print(line if args.json else f"Enqueued {printable(id_)}{where}.")
+
+    job = printable(added.id) + ("" if key == name else f" in {printable(key)}")
+    if args.json:
+        job_id = dict(fields).get(b"id")
+        if added.is_duplicate:
+            job_id = _own_id(server, key, found.group, added.id)
+        own = {"job_id": job_id} if task else {}
+        print(json_line({"id": added.id}, **own, key=key, added=not added.is_duplicate))
+    elif added.is_duplicate:
+        print(f"Nothing was added: job {job} has this unique value, and still waits.")
+    else:
+        print(f"Enqueued {job}.")
     return 0
+
+
+def _own_id(server: Client, key: bytes, group: bytes, id_: bytes) -> bytes | None:
+    """Return a job's own ID, unless the job is gone or the user may not read it."""
+    with suppress(ReplyError):
+        for job in server.run(jobs_at([key], group, id_)):
+            return job.own_id
+    return None
 
 
 def _is_of_celery(server: Client, key: bytes) -> bool:

@@ -6,28 +6,26 @@ from argparse import ArgumentTypeError, Namespace
 from contextlib import suppress
 
 from felixresp.cli.admin.confirmation import confirmed
-from felixresp.cli.admin.dead.filters import duration_ms, server_time
+from felixresp.cli.admin.dead.filters import server_time
 from felixresp.cli.admin.queue_argument import named_queue, queue_name, require_group
 from felixresp.cli.failures import note
 from felixresp.cli.output.json_text import json_line
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.text.durations import pause_ms
 from felixresp.text.escaping import printable
-from felixresp.text.formatting import counted, period, timestamp
+from felixresp.text.formatting import counted, period
 from felixresp.tools.display.hints import hint
-from felixresp.tools.display.keys import refusal
+from felixresp.tools.display.keys import end_of_pause, refusal
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.queues.keys import KeyRow, list_keys, pause_or_resume_key
 from felixresp.tools.queries.queues.lookup import QueueGroup
 
-_FOR_MAX_MS = 10_000 * 86_400_000  # 10,000 days, a little below the server's limit.
-
 
 def parse_duration(text: str) -> int:
-    for_ms = duration_ms(text)
-    if not for_ms or for_ms > _FOR_MAX_MS:
-        msg = "give a duration from 1s to 10000d, such as 30s, 10m or 2h"
-        raise ArgumentTypeError(msg)
-    return for_ms
+    try:
+        return pause_ms(text)
+    except ValueError as error:
+        raise ArgumentTypeError(str(error)) from None
 
 
 def set_key_paused(server: Client, args: Namespace) -> int:
@@ -64,7 +62,7 @@ def set_key_paused(server: Client, args: Namespace) -> int:
         print(json_line(state))
     elif args.verb == "pause":
         verb = "is" if changed else "was already"
-        end = _end_of_pause(row, args.for_ms, server_time(server))
+        end = end_of_pause(row, args.for_ms, server_time(server))
         print(f"Key {name} {verb} paused{end}.")
     else:
         print(f"Key {name} {'is resumed' if changed else 'was not paused'}.")
@@ -76,17 +74,6 @@ def _read_key(server: Client, queue: QueueGroup, key: bytes) -> KeyRow | None:
     with suppress(FatalError, ReplyError):  # The change itself has succeeded.
         return server.run(list_keys(queue.group_keys, queue.group, key=key)).rows[0]
     return None
-
-
-def _end_of_pause(row: KeyRow | None, for_ms: int, now: int) -> str:
-    """Say when the pause ends, which is later than asked if a longer one stands."""
-    if not for_ms:
-        return ""
-    if row is None or not row.is_paused:
-        return f" for at least {period(for_ms)}"
-    if row.paused_until:
-        return f" until {timestamp(row.paused_until, now)} UTC"
-    return " until it is resumed"
 
 
 def mention_paused_group(queue: QueueGroup) -> None:

@@ -1,14 +1,11 @@
-"""A job as both tools read it, and the fields of a new job."""
+"""A job as both tools read it."""
 
 from __future__ import annotations
 
-import json
-import random
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition_keys
-from felixresp.job_format import job_id_at, job_id_of
+from felixresp.job_format import job_id_of
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
 STATES = "running", "cancelling", "retrying", "suspended", "waiting", "scheduled"
@@ -53,60 +50,3 @@ def task_job_id(entry_id: bytes, fields: Fields) -> str:
     """Return the job's own ID; empty if it is no task job."""
     first = first_values(fields)
     return job_id_of(as_text(entry_id), first) if first.get("task") else ""
-
-
-def stream_for(name: bytes, keys: Sequence[bytes], fields: Fields) -> bytes:
-    """Return the stream of a queue that takes a new job, as a task's producer chooses
-    it.
-
-    Raises ValueError.
-    """
-    partitions = [key for key in keys if key != name]
-    first = dict(reversed(fields))
-    if not partitions or not (routing_key := first.get(b"key") or first.get(b"unique")):
-        return random.choice(partitions or keys)
-    count = min(len(partitions), PARTITIONS_MAX)
-    if set(as_text(list(keys))) != set(partition_keys(as_text(name), count)):
-        msg = "the number of partitions is unclear: name the partition for this key"
-        raise ValueError(msg)
-    key: bytes = as_bytes(partition_for(as_text(name), count, as_text(routing_key)))
-    return key
-
-
-def new_fields(
-    task: bytes, args: bytes, kwargs: bytes, pairs: Sequence[bytes], now_ms: int
-) -> Fields:
-    """Build the fields of a job that a person typed; ``pairs`` are ``name=value``.
-
-    Raises ValueError with the mistake.
-    """
-    fields = []
-    for pair in pairs:
-        name, equals, value = pair.partition(b"=")
-        if not (name and equals):
-            msg = "write each field as name=value"
-            raise ValueError(msg)
-        fields.append((name, value))
-
-    if not task:
-        if args or kwargs or not fields:
-            msg = "name a task, or give fields without arguments"
-            raise ValueError(msg)
-        return fields
-
-    own = {
-        b"task": task,
-        b"id": job_id_at(now_ms).encode(),
-        b"args": _checked(args, list, "args must be a JSON array"),
-        b"kwargs": _checked(kwargs, dict, "kwargs must be a JSON object"),
-    }
-    return [(name, value) for name, value in (own | dict(fields)).items() if value]
-
-
-def _checked(text: bytes, kind: type, mistake: str) -> bytes:
-    try:
-        if not text or isinstance(json.loads(text.decode()), kind):
-            return text
-    except (ValueError, RecursionError) as error:
-        mistake = f"{mistake}: {error}"
-    raise ValueError(mistake)

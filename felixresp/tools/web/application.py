@@ -34,6 +34,7 @@ from felixresp.tools.web.pages.tasks import tasks
 from felixresp.tools.web.pages.workers import workers
 from felixresp.tools.web.rendering import HERE
 from felixresp.tools.web.responses import Responses
+from felixresp.tools.web.sent_forms import act_once
 from felixresp.tools.web.visit import Message, Page, Redirect, Visit, read_values
 
 _HEADERS = {
@@ -103,6 +104,8 @@ _PAGES: Mapping[str, _PageBuilder] = {
     "bulk": bulk.show,
     "enqueue": enqueue_form,
 }
+# A change that may have reached the server returns its outcome, even an unknown one. So
+# if one of these raises Unreachable, ReplyError or ValueError, nothing was changed.
 _CHANGES: Mapping[str, _PageBuilder] = {
     "cron-run": run_now,
     "do": _confirmed_change,
@@ -222,7 +225,7 @@ class Application:
             if not compare_digest(visit.text("token").encode(), session.token.encode()):
                 text = "Your session has changed. Go back and reload the page."
                 return self._message(request, 403, _UNCHANGED, text)
-            result = await _naming_down_shards(apply, visit)
+            result = await act_once(visit, partial(_naming_down_shards, apply, visit))
             return self._responses.respond(request, session, result)
         except SignedOut:
             return await self._login.require_sign_in(request)

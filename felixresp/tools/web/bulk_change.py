@@ -32,4 +32,6 @@ def result(action: Action, user: str) -> Flash:
         *bulk.failures(action),
     ]
     text = " ".join(filter(None, lines))
-    return Flash(bulk.outcome(action), text, is_bad=not action.is_whole)
+    is_bad = not action.is_whole
+    is_unchanged = not (action.done or is_bad)
+    return Flash(bulk.outcome(action), text, is_bad=is_bad, is_unchanged=is_unchanged)

@@ -8,11 +8,18 @@ escaped byte.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 from urllib.parse import quote_from_bytes, unquote_to_bytes, urlencode
 
 _PLAIN = ":/@,"  # Left unescaped, like letters, digits and "_.-".
 
 Value = bytes | str | int | list[bytes]
+
+
+class Link(NamedTuple):
+    label: str
+    route: str
+    query: Mapping[str, Value | None]
 
 
 def name_in_url(name: bytes) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -13,15 +13,9 @@ from felixresp.tools.display.matches import Match, matches
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.queues.lookup import QueueGroup
-from felixresp.tools.web.links import Value
+from felixresp.tools.web.links import Link, Value
 from felixresp.tools.web.visit import Page
 from felixresp.tools.web.widgets.job_rows import Call, call_of
-
-
-class Link(NamedTuple):
-    label: str
-    route: str
-    query: Mapping[str, Value | None]
 
 
 class Example(NamedTuple):
@@ -54,6 +48,10 @@ class Question:
     alternative: Link | None = None
     command: Command = ()  # A command that makes the same change in one stream.
     has_partitions: bool = False
+    duration: str | None = None  # What the input for a duration holds, if there is one.
+    mistake: str = ""  # What is wrong with the input.
+    # Back submits the form with ``edit``, so that the page before gets its input again.
+    is_editable: bool = False
 
     @property
     def shows_command(self) -> bool:
@@ -63,7 +61,9 @@ class Question:
         return bool(self.command) and not any(b"\0" in name for name in names)
 
     def page(self, now: int) -> Page:
-        return Page("question.html", {"question": self}, now)
+        return Page(
+            "question.html", {"question": self}, now, 400 if self.mistake else 200
+        )
 
 
 def group_row(queue: QueueGroup, keys: Sequence[bytes]) -> tuple[str, str]:

@@ -6,6 +6,7 @@ from felixresp.client.errors import ReplyError, lacks_permission
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.visit import Flash, Message, Visit
 
+UNCHANGED = "Nothing was changed."
 NO_REPLY = Flash(
     "The server did not reply.",
     "The outcome is unknown: check before you try again.",
@@ -18,9 +19,14 @@ def read_only(visit: Visit, permission: str) -> Message:
     return Message(403, "Read-only access", text)
 
 
+def no_change(text: str, title: str = UNCHANGED, *, is_bad: bool = False) -> Flash:
+    """Say why nothing was changed. Such a note never has the colour of a success."""
+    return Flash(title, text, is_bad=is_bad, is_unchanged=True)
+
+
 def refusal(title: str, user: str, error: ReplyError | Unreachable) -> Flash:
     code = error_text(error)
-    return Flash(title, advice(user, code), code, is_bad=True)
+    return Flash(title, advice(user, code), code, is_bad=True, is_unchanged=True)
 
 
 def error_text(error: Exception) -> str:

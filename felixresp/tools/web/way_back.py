@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from felixresp.tools.web.links import Value, link
-from felixresp.tools.web.question import Link
+from felixresp.tools.web.links import Link, Value, link
 from felixresp.tools.web.visit import Visit, read_values
 
 _LABELS = {"dead": "Dead letters", "jobs": "Jobs", "keys": "Keys", "workers": "Workers"}

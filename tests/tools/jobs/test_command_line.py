@@ -10,6 +10,7 @@ from felixresp.cli.admin.dead import command as dead
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.job_format import CELERY_FOLLOW_MAX_MS
 from felixresp.tasks import App, JobCancelled
+from felixresp.tools.queries.new_job import new_fields
 from felixresp.tools.web import serving
 
 
@@ -125,12 +126,43 @@ def test_enqueue_stores_what_was_typed(call, redis):
     assert redis.xrevrange("mail", count=1) == [(added["id"], fields)]
 
 
+@pytest.mark.usefixtures("mail")
+@pytest.mark.parametrize("delay", ["0", "+600000"])
+def test_enqueue_says_that_a_duplicate_was_not_added(call, redis, delay):
+    redis.execute_command("XCFGSET mail UNIQUE-FIELD unique")
+    line = f"jobs enqueue mail send --field unique=u1 --field run_after={delay} --yes"
+    first = json.loads(call(f"{line} --json"))
+
+    assert first["added"]
+    assert call(line).startswith(f"Nothing was added: job {first['id']} has this")
+    assert json.loads(call(f"{line} --json")) == first | {"added": False}
+
+
+def test_a_fields_name_has_no_spaces_around_it():
+    with pytest.raises(ValueError, match="name=value"):
+        new_fields(b"send", b"", b"", [b"run_after = +600000"], b"id")
+
+
+def test_other_streams_take_any_value_under_a_tasks_field_names(call, redis):
+    redis.xadd("events", {"kind": "ping"})
+
+    call("jobs enqueue events --field args=[a --field priority=high --yes")
+
+    ((_, fields),) = redis.xrevrange("events", count=1)
+    assert fields == {"args": "[a", "priority": "high"}
+
+
 @pytest.mark.parametrize(
     ("args", "error"),
     [
         ("mail send --args {}", "must be a JSON array"),
         ("mail send --kwargs {", "must be a JSON object: Expecting"),
         ("mail --field oops", "name=value"),
+        ("mail send --field run_after=tomorrow", "run_after must be + and a delay"),
+        ("mail --field run_after=1700000000", "run_after must be + and a delay"),
+        ("mail send --field args=[oops", "args must be a JSON array"),
+        ("mail send --field headers=[]", "headers must be a JSON object"),
+        ("mail send --field priority=high", "priority must be a whole number"),
         ("mail", "name a task"),
         ("mial send", "there is no stream mial"),
     ],

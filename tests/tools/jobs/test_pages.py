@@ -55,7 +55,11 @@ def test_a_job_runs_once_however_often_that_is_confirmed(reader, redis):
     assert (shown(question), redis.xlen("mail")) == (["scheduled"], 3)
 
     assert "is waiting for a worker" in reader.send(question.forms["job"]).text
-    assert "Nothing was changed" in reader.send(question.forms["job"]).text
+    assert "already sent" in reader.send(question.forms["job"]).text
+    assert (
+        "Nothing was changed"
+        in reader.send_from_another_tab(question.forms["job"]).text
+    )
     assert shown(tab(reader, "waiting")) == ["waiting", "scheduled"]
 
 
@@ -94,7 +98,7 @@ def test_a_change_needs_the_token_and_the_permission(reader, redis, mail, route)
     reader.sign_in("ann", "pw")
     page = tab(reader, "scheduled")
     change = {"key": "mail", "do": "run", "id": mail["scheduled"], "once": "1"}
-    fields = [*change.items(), ("word", "f"), ("word", "v")]
+    fields = [*change.items(), ("stream", "mail"), ("fields", "f=v")]
 
     assert shown(page) == ["scheduled"]
     assert not {"Run now…", "Cancel…", "Enqueue…"} & set(page.links)

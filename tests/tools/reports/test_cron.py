@@ -44,7 +44,10 @@ def test_run_now_asks_first_and_links_to_the_job(reader, redis):
     (last_run,) = {to for to in done.links.values() if to.startswith("/search")}
     assert reader.get(last_run).heading == "Found 1 job"
     redis.delete("mail:{3}")
-    assert "has been deleted" in reader.send(question.forms["cron-run"]).text
+    assert (
+        "has been deleted"
+        in reader.send_from_another_tab(question.forms["cron-run"]).text
+    )
 
 
 def test_the_command_takes_a_queue_and_a_task(call, redis):

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from html import unescape
 from html.parser import HTMLParser
+from secrets import token_urlsafe
 from types import CodeType, TracebackType
 from typing import Self
 from unittest.mock import patch
@@ -53,6 +54,11 @@ class Answer(HTMLParser):
     def text(self) -> str:
         """With single spaces, and with hyphens for dashes."""
         return " ".join(" ".join(self._said).split()).replace("\u2013", "-")
+
+    @property
+    def note_colour(self) -> str:
+        """That of the note about a change."""
+        return re.findall(r'<div class="note (\w+)" role=', self.html)[-1]
 
     @property
     def calls(self) -> list[str]:
@@ -153,6 +159,17 @@ class Reader:
 
     def send(self, form: Form, *more: tuple[str, str]) -> Answer:
         return self.post(form.action, [*form.fields, *more])
+
+    def send_from_another_tab(self, form: Form) -> Answer:
+        """Send a form as if its page had been opened a second time."""
+        return self.send(form, ("once", token_urlsafe()))
+
+    def send_twice_at_once(self, form: Form) -> Sequence[Answer]:
+        async def both() -> Sequence[Answer]:
+            posts = (self._ask("POST", form.action, form.fields, {}) for _ in range(2))
+            return await asyncio.gather(*posts)
+
+        return self._runner.run(both())
 
     def sign_in(self, user: str, password: str) -> Answer:
         form = self.get("/sign-in").forms["sign-in"]

@@ -32,7 +32,7 @@ def test_what_needs_a_look_is_told_with_the_button_that_helps(
     assert "2 of 3 queues need attention" in found.text
     assert "2 dead letters in the last hour. tax id is not valid" in found.text
     assert "2 dead letters" in reader.get(found.links["Dead letters"]).text
-    assert "Resume senders?" in reader.get(found.links["Resume…"]).text
+    assert "Resume mail?" in reader.get(found.links["Resume…"]).text
 
 
 def test_all_is_well_without_a_list_of_findings(reader: Reader, redis: Redis) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -13,12 +12,10 @@ from felixresp.cli.jobs.filters import encoded
 from felixresp.client.errors import ReplyError
 from felixresp.clock import SystemClock
 from felixresp.diagnosis.overview import read_overview
+from felixresp.text.durations import duration_ms
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.overview import NOW
-
-_UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-_AGE = re.compile(r"(\d{1,9})([smhd])")
 
 
 def add_filters(parser: ArgumentParser) -> None:
@@ -60,12 +57,6 @@ def add_filters(parser: ArgumentParser) -> None:
         metavar="WHEN",
         help="dead-lettered before WHEN: an age such as 2h, or a UTC time",
     )
-
-
-def duration_ms(text: str) -> int | None:
-    """Parse a duration such as 15m; None for any other text."""
-    found = _AGE.fullmatch(text)
-    return int(found[1]) * _UNITS_MS[found[2]] if found else None
 
 
 def _parse_time(text: str) -> int:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 from felixresp.tools.web.access.lru import LRUCache
 from felixresp.tools.web.backend import Backend, Denied, SignedOut, Unreachable
@@ -19,6 +19,7 @@ AGE_S = 12 * 3600
 SESSIONS_MAX = 100
 ACTIONS_MAX = 4
 _CACHE_SIZE = 50
+_SENT_FORMS_MAX = 1000
 _PROBE_S = 2
 _NO_PASSWORD = (
     "The user default cannot sign in until the server has a password. Set one with"
@@ -50,6 +51,8 @@ class Session:
         self.token = secrets.token_urlsafe()
         self.cache: LRUCache[object] = LRUCache(_CACHE_SIZE)
         self.actions: LRUCache[Background] = LRUCache(ACTIONS_MAX)
+        # The outcome of each confirmation, by its form's ID.
+        self.sent_forms: LRUCache[asyncio.Task[Any]] = LRUCache(_SENT_FORMS_MAX)
 
     async def close(self) -> None:
         await asyncio.gather(*(action.stop() for action in self.actions.values()))

@@ -23,8 +23,7 @@ from felixresp.tools.web.dead_letters.filter_form import (
     read_filter,
 )
 from felixresp.tools.web.dead_letters.search import letter_group
-from felixresp.tools.web.links import Value
-from felixresp.tools.web.question import Link
+from felixresp.tools.web.links import Link, Value
 from felixresp.tools.web.visit import Flash, Message, Redirect, Visit
 from felixresp.tools.web.way_back import back_value, way_back
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Coroutine, Mapping
+from dataclasses import replace
 from secrets import token_urlsafe
 
 from felixresp.client.errors import ReplyError
@@ -23,15 +24,14 @@ from felixresp.tools.web import bulk_change
 from felixresp.tools.web.access.sessions import ACTIONS_MAX
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.key_filter import has_empty_key
-from felixresp.tools.web.links import Value
-from felixresp.tools.web.question import Example, Link, Question
+from felixresp.tools.web.links import Link, Value
+from felixresp.tools.web.question import Example, Question
 from felixresp.tools.web.queue_page.job_list import filter_values, read_filter
 from felixresp.tools.web.queue_view import QueueView, view_queue
-from felixresp.tools.web.refusals import error_text, read_only
+from felixresp.tools.web.refusals import error_text, no_change, read_only
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 WAIT_S = 2.0  # After this time, a request is answered with the progress so far.
-_UNCHANGED = "Nothing was changed."
 _NO_SUCH_PLAN = Message(
     404,
     "This selection is no longer kept",
@@ -96,20 +96,20 @@ async def select(visit: Visit) -> Redirect | Message:
     given = (name for name in ("q", "task", "pattern") if name in visit.values)
     if has_empty_key(visit) or any(not visit.text(name).strip() for name in given):
         text = "A filter is empty. Select the jobs again."
-        return Redirect("jobs", back, Flash(_UNCHANGED, text, is_bad=True))
+        return Redirect("jobs", back, no_change(text, is_bad=True))
 
     selection = Selection(queue.keys, queue.group, [state], filter_)
     if is_ticked := visit.text("which") != "match":
         selection = _ticked_selection(visit, queue, state)
         if not selection.count:
             text = "Select some jobs, or all that match."
-            return Redirect("jobs", back, Flash("Nothing was selected.", text))
+            return Redirect("jobs", back, no_change(text, "Nothing was selected."))
 
     plans = visit.session.actions
     running = [id_ for id_, plan in plans.items() if plan.is_running]
     if len(running) == ACTIONS_MAX:
         text = f"{ACTIONS_MAX} actions are in progress: wait for one, or stop it."
-        return Redirect("jobs", back, Flash(_UNCHANGED, text, is_bad=True))
+        return Redirect("jobs", back, no_change(text, is_bad=True))
     for id_ in running:
         # Mark the running plans as recently used, so that the cache evicts an idle one
         # to make room.
@@ -187,9 +187,9 @@ def _final_note(visit: Visit, plan: _Plan) -> Flash | None:
     if plan.is_confirmed:
         return bulk_change.result(action, visit.session.user)
     if plan.error or action.is_stopped:
-        return Flash(_UNCHANGED, code=plan.error, is_bad=bool(plan.error))
+        return replace(no_change("", is_bad=bool(plan.error)), code=plan.error)
     if not action.selection.count:
-        return Flash(_UNCHANGED, f"No {bulk.states(action.selection)} jobs match.")
+        return no_change(f"No {bulk.states(action.selection)} jobs match.")
     return None
 
 

@@ -7,13 +7,13 @@ from felixresp.text.escaping import printable
 from felixresp.tools.display import reports
 from felixresp.tools.queries.reports.cron import CronRow, cron_request, read_cron_page
 from felixresp.tools.web.backend import Unreachable
-from felixresp.tools.web.refusals import NO_REPLY, read_only, refusal
+from felixresp.tools.web.refusals import NO_REPLY, no_change, read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 ROWS = 50
 _REFRESH_S = 5
 _UNCHANGED = "Nothing was enqueued."
-_DELETED = Flash(_UNCHANGED, "The schedule has been deleted.")
+_DELETED = no_change("The schedule has been deleted.", _UNCHANGED)
 
 
 async def cron(visit: Visit) -> Page:
@@ -64,7 +64,7 @@ async def _schedule(visit: Visit) -> tuple[CronRow | Flash, int]:
     wanted = visit.name("key"), visit.name("name")
     page = read_cron_page(await visit.ask(*cron_request(wanted, 1)), 1)
     missing = (
-        Flash(_UNCHANGED, reports.shards_down(page.shards_down))
+        no_change(reports.shards_down(page.shards_down), _UNCHANGED, is_bad=True)
         if page.shards_down
         else _DELETED
     )

@@ -21,17 +21,17 @@ from felixresp.tools.queries.queues.letter_lookup import letters_at
 from felixresp.tools.web import bulk_change
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.dead_letters.change_form import ChangeForm
+from felixresp.tools.web.links import Link
 from felixresp.tools.web.pages.job_change import success_note
-from felixresp.tools.web.question import Link, Question, group_row
-from felixresp.tools.web.refusals import read_only, refusal
+from felixresp.tools.web.question import Question, group_row
+from felixresp.tools.web.refusals import UNCHANGED, no_change, read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 _TRIAL = 10  # Size of a trial redrive, to see whether the jobs succeed now.
 _TIMEOUT_S = 600  # A search in the entries of a million dead letters takes minutes.
-_UNCHANGED = "Nothing was changed."
-_NO_MATCH = Flash(
-    "No dead letters match.",
+_NO_MATCH = no_change(
     "They were already retried or discarded, or their entries were deleted.",
+    "No dead letters match.",
 )
 
 
@@ -42,10 +42,8 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         return form
 
     if visit.text("which") == "chosen" and not form.ids:
-        note = Flash(
-            "Nothing was selected.", "Select some dead letters, or all that match."
-        )
-        return form.redirect(note)
+        text = "Select some dead letters, or all that match."
+        return form.redirect(no_change(text, "Nothing was selected."))
 
     group = await server.run(describe_group(form.keys, form.queue.group))
     if form.do not in group.allowed:
@@ -152,14 +150,14 @@ async def change(visit: Visit) -> Redirect | Message:
     try:
         action = await form.select(session.server)
     except (ReplyError, Unreachable) as error:
-        return form.redirect(refusal(_UNCHANGED, session.user, error))
+        return form.redirect(refusal(UNCHANGED, session.user, error))
 
     selection = action.selection
     if not form.ids:
         if selection.count > form.count:
             were, are = number(form.count), number(selection.count)
             text = f"{were} matched when you confirmed; {are} match now."
-            return Redirect("ask", form.values(), Flash(_UNCHANGED, text))
+            return Redirect("ask", form.values(), no_change(text))
         selection.count = min(visit.number("limit") or form.count, form.count)
 
     await bulk_change.perform(session.server, action, _TIMEOUT_S)

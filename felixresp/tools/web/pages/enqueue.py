@@ -2,26 +2,40 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
-from itertools import chain
-from secrets import token_urlsafe
+from dataclasses import replace
 
 from felixresp.client.errors import ReplyError
+from felixresp.clock import SystemClock
+from felixresp.job_format import job_id_at
 from felixresp.text.escaping import printable
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import content
-from felixresp.tools.queries.jobs import Fields, new_fields, stream_for
+from felixresp.tools.queries.jobs import Fields
+from felixresp.tools.queries.new_job import (
+    Added,
+    add_job,
+    check_fields,
+    new_fields,
+    stream_for,
+)
 from felixresp.tools.web.access.hiding import Hidden
 from felixresp.tools.web.backend import Unreachable
-from felixresp.tools.web.question import Link, Question
+from felixresp.tools.web.links import Link
+from felixresp.tools.web.question import Question
 from felixresp.tools.web.queue_view import QueueView, view_queue
-from felixresp.tools.web.refusals import NO_REPLY, refusal
+from felixresp.tools.web.refusals import NO_REPLY, no_change, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
+_Typed = Mapping[str, bytes]  # The form's inputs, by name.
+
 _INPUTS = "task", "args", "kwargs", "fields"
-# The confirmation holds the job in hidden fields, and must fit into a request again.
+# The confirmation holds the inputs in hidden fields, and must fit into a request again.
 _BYTES_MAX, _FIELDS_MAX = 16 * 1024, 50
+_EQUALS = re.compile(rb"\s*=\s*")
 _NOTHING = "Nothing was enqueued."
+_UNREACHABLE = no_change("The server is unreachable.", _NOTHING, is_bad=True)
 _CELERY = Message(
     409,
     "This is a Celery queue",
@@ -37,36 +51,75 @@ async def enqueue_form(visit: Visit) -> Page | Message:
     if "enqueue" not in queue.allowed:
         text = f"User {visit.session.user or 'default'} needs +xjob|add and +xadd."
         return Message(403, "Read-only access", text)
-    return _form(queue, dict.fromkeys(_INPUTS, ""))
+    return _form(visit, dict.fromkeys(_INPUTS, b""))
 
 
 async def enqueue(visit: Visit) -> Page | Redirect | Message:
-    """Ask about the form's job, or enqueue the job of a confirmation."""
-    queue = await _target(visit)
+    """Ask about the form's job, or enqueue the job of a confirmation. If that fails,
+    show the form again, with what was typed."""
+    typed = _typed(visit)
+    try:
+        queue = await _target(visit)
+    except Unreachable:
+        return _form(visit, typed, _UNREACHABLE, 503)
     if queue.is_of_celery:
         return _CELERY
-    if visit.text("once"):
-        return await _add(visit, queue)
+    if visit.text("edit"):
+        return _form(visit, typed)
 
-    typed = {name: visit.values.get(name, ("",))[-1].strip() for name in _INPUTS}
-    task, args, kwargs, lines = (text.encode() for text in typed.values())
-    pairs = [line for line in lines.splitlines() if line]
-    if len(task + args + kwargs + lines) > _BYTES_MAX or len(pairs) > _FIELDS_MAX:
-        command = hint("jobs enqueue", queue.key)
-        return _form(queue, typed, f"the job is too large: use {command} instead")
-
+    job_id = visit.name("job_id") or job_id_at(queue.now).encode()
     try:
-        fields = new_fields(task, args, kwargs, pairs, queue.now)
-        key = stream_for(queue.key, queue.keys, fields)
+        fields = _fields(queue, typed, job_id)
+        key = visit.name("stream") or stream_for(queue.key, queue.keys, fields)
     except ValueError as error:
-        return _form(queue, typed, str(error))
+        note = no_change(f"{error}.", "Check the job:", is_bad=True)
+        return _form(visit, typed, note, 400)
 
-    return _confirmation(queue, key, fields)
+    if "stream" in visit.values:
+        return await _enqueue_confirmed(visit, queue, key, fields)
+    hidden = {**typed, "stream": key, "job_id": job_id}
+    return _confirmation(queue, key, fields, hidden)
 
 
-def _confirmation(queue: QueueView, key: bytes, fields: Fields) -> Page:
+async def _enqueue_confirmed(
+    visit: Visit, queue: QueueView, key: bytes, fields: Fields
+) -> Page | Redirect:
+    try:
+        note = await _add(visit, queue, key, fields)
+    except ReplyError as error:
+        note = refusal(_NOTHING, visit.session.user, error)
+        return _form(visit, _typed(visit), note, 409)
+    return Redirect("jobs", queue.values, note)
+
+
+def _typed(visit: Visit) -> _Typed:
+    """Return the inputs. A confirmation's hidden fields encode them like names."""
+    if "stream" in visit.values:
+        return {name: visit.name(name) for name in _INPUTS}
+    texts = (visit.values.get(name, ("",))[-1] for name in _INPUTS)
+    return {
+        name: text.strip().encode() for name, text in zip(_INPUTS, texts, strict=True)
+    }
+
+
+def _fields(queue: QueueView, typed: _Typed, job_id: bytes) -> Fields:
+    """Return the fields of the typed job. Raises ValueError with the mistake."""
+    task, args, kwargs, text = typed.values()
+    lines = filter(None, map(bytes.strip, text.splitlines()))
+    pairs = [_EQUALS.sub(b"=", line, count=1) for line in lines]
+    if sum(map(len, typed.values())) > _BYTES_MAX or len(pairs) > _FIELDS_MAX:
+        msg = f"the job is too large: use {hint('jobs enqueue', queue.key)} instead"
+        raise ValueError(msg)
+
+    fields = new_fields(task, args, kwargs, pairs, job_id)
+    check_fields(fields, queue.found, names_task=bool(task))
+    return fields
+
+
+def _confirmation(
+    queue: QueueView, key: bytes, fields: Fields, hidden: Mapping[str, bytes]
+) -> Page:
     """Ask whether to add a job with these fields to the stream ``key``."""
-    words = (("word", word) for word in chain.from_iterable(fields))
     return Question(
         key=queue.key,
         group=queue.name,
@@ -78,13 +131,9 @@ def _confirmation(queue: QueueView, key: bytes, fields: Fields) -> Page:
             *((printable(name), printable(value)) for name, value in fields),
         ],
         route="enqueue",
-        hidden=[
-            *queue.values.items(),
-            ("once", token_urlsafe(12)),
-            ("stream", key),
-            *words,
-        ],
+        hidden=[*queue.values.items(), *hidden.items()],
         button="Enqueue the job",
+        is_editable=True,
     ).page(queue.now)
 
 
@@ -96,30 +145,40 @@ async def _target(visit: Visit) -> QueueView:
     return await view_queue(visit)
 
 
-def _form(queue: QueueView, typed: Mapping[str, str], mistake: str = "") -> Page:
-    context = {"queue": queue, "typed": typed, "mistake": mistake}
-    return Page("jobs/enqueue.html", context, queue.now, 400 if mistake else 200)
+def _form(
+    visit: Visit, typed: _Typed, note: Flash | None = None, status: int = 200
+) -> Page:
+    """Return the form. It needs no reply, so it also shows while the server is down."""
+    context = {
+        "key": visit.name("key"),
+        "name": visit.name("group") if "group" in visit.values else None,
+        "typed": {name: text.decode(errors="replace") for name, text in typed.items()},
+        "note": note,
+    }
+    return Page("jobs/enqueue.html", context, SystemClock().wall_ms(), status)
 
 
-async def _add(visit: Visit, queue: QueueView) -> Redirect:
-    session, once = visit.session, f"enqueue {visit.text('once')}"
-    key = visit.name("stream") or queue.key
+async def _add(visit: Visit, queue: QueueView, key: bytes, fields: Fields) -> Flash:
+    """Add the job, and say how that went. Raises ReplyError if it is refused."""
     if key not in queue.keys:
-        raise ValueError(key)
-
-    if once in session.cache:  # A double click, or the browser's back button.
-        return Redirect("jobs", queue.values, Flash("This job was already sent."))
-    # Mark the form as sent before sending the job. Otherwise a second click during the
-    # request would enqueue the job twice.
-    session.cache.keep(once, None)
+        msg = f"{printable(key)} is no longer a partition of the queue"
+        raise ReplyError(msg)
 
     try:
-        id_ = await visit.ask("XJOB", "ADD", key, *visit.names("word"))
-    except ReplyError as error:
-        session.cache.pop(once, None)
-        note = refusal(_NOTHING, session.user, error)
+        added = await visit.session.server.run(add_job(key, fields), is_change=True)
     except Unreachable:
-        note = NO_REPLY
-    else:
-        note = Flash(f"Enqueued {printable(id_)}." if id_ else _NOTHING)
-    return Redirect("jobs", queue.values, note)
+        return NO_REPLY
+    if added is None:
+        msg = f"{printable(key)} no longer exists"
+        raise ReplyError(msg)
+    if added.is_duplicate:
+        return _duplicate_note(queue, key, added)
+    return Flash(f"Enqueued {printable(added.id)}.")
+
+
+def _duplicate_note(queue: QueueView, key: bytes, added: Added) -> Flash:
+    text = f"Job {printable(added.id)} has this unique value, and still waits."
+    link = Link("Show that job", "entry", {**queue.values, "key": key, "id": added.id})
+    if queue.name is None:  # Without a group, a job has no page of its own.
+        link = Link("Show that job", "search", {"q": added.id.decode()})
+    return replace(no_change(text, "Nothing was added."), link=link)

@@ -24,14 +24,19 @@ from felixresp.tools.queries.finding import AmbiguousID
 from felixresp.tools.queries.history import find_success
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web.backend import Unreachable
-from felixresp.tools.web.links import Value
-from felixresp.tools.web.question import Link, Question
+from felixresp.tools.web.links import Link, Value
+from felixresp.tools.web.question import Question
 from felixresp.tools.web.queue_view import QueueView, named_job, view_queue
-from felixresp.tools.web.refusals import NO_REPLY, read_only, refusal
+from felixresp.tools.web.refusals import (
+    NO_REPLY,
+    UNCHANGED,
+    no_change,
+    read_only,
+    refusal,
+)
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 from felixresp.tools.web.way_back import given_back, way_back
 
-_UNCHANGED = "Nothing was changed."
 # The permission for a change, as XGROUP DESCRIBE names it, where the names differ.
 _PERMISSIONS = {"dead-letter": "deadletter", "kill": "cancel"}
 
@@ -93,7 +98,7 @@ async def apply(visit: Visit, change: JobChange) -> Flash:
     try:
         await visit.session.server.run(change.run(), is_change=True)
     except ReplyError as error:
-        return refusal(_UNCHANGED, visit.session.user, error)
+        return refusal(UNCHANGED, visit.session.user, error)
     except Unreachable as error:
         if not change.id:
             return NO_REPLY
@@ -106,8 +111,8 @@ async def apply(visit: Visit, change: JobChange) -> Flash:
     if note := await success_note(visit, [job.key], change.group, job.id):
         return note
     if change.change == "give-up":
-        return Flash(_UNCHANGED, wording.refusal)
-    return Flash(_UNCHANGED, f"The job is no longer {job.state}.")
+        return no_change(wording.refusal)
+    return no_change(f"The job is no longer {job.state}.")
 
 
 async def success_note(
@@ -116,7 +121,7 @@ async def success_note(
     """Say that a change came too late, if the history has the job."""
     with suppress(AmbiguousID, Unreachable):
         if record := await visit.session.server.run(find_success(keys, group, id_)):
-            return Flash(_UNCHANGED, record_summary(record, await visit.now()))
+            return no_change(record_summary(record, await visit.now()))
     return None
 
 
@@ -126,9 +131,9 @@ def _outcome(change: JobChange) -> Flash:
     if failures := change.ending.failures:
         text = " ".join(f"{NOT_ENDED[part]}." for part in failures)
         _, first_error = next(iter(failures.values()))
-        return Flash(title, text, first_error)
+        return Flash(title, text, first_error, is_bad=True)
     if change.kill_refusals:
-        return Flash(title, not_killed(change.kill_refusals[0]))
+        return Flash(title, not_killed(change.kill_refusals[0]), is_bad=True)
     if change.killing:
         return Flash(title, f"Its worker was asked to end its code. {KILL_DELAY}")
     return Flash(title, content(change.job.fields))
@@ -152,7 +157,7 @@ async def _changeable(visit: Visit, queue: QueueView) -> Job | Redirect | Messag
         note = await success_note(visit, queue.keys, queue.group, visit.name("id"))
 
     back = _back(visit, queue)
-    return Redirect(back.route, back.query, note or Flash(_UNCHANGED, text))
+    return Redirect(back.route, back.query, note or no_change(text))
 
 
 def _back(visit: Visit, queue: QueueView, state: str = "") -> Link:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from felixresp.client.errors import ReplyError
 from felixresp.text.escaping import printable
 from felixresp.text.formatting import counted, number
@@ -9,7 +11,8 @@ from felixresp.tools.queries.queues.groups import describe_group, pause_or_resum
 from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.dead_letters.search import letter_group
-from felixresp.tools.web.question import Link, Question, group_row
+from felixresp.tools.web.links import Link
+from felixresp.tools.web.question import Question, group_row
 from felixresp.tools.web.refusals import NO_REPLY, read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
@@ -29,11 +32,14 @@ async def question(visit: Visit) -> Page | Message:
         return read_only(visit, "@manage")
 
     names = {"key": queue.key, "group": queue.group}
+    subject = printable(queue.key)
+    if len(queue.group_names) > 1:
+        subject = f"{printable(queue.group)} on {subject}"
     return Question(
         key=queue.key,
         group=queue.group,
         back=Link("Queue", "queue", names),
-        title=f"{do.capitalize()} {printable(queue.group)}?",
+        title=f"{do.capitalize()} {subject}?",
         rows=[
             group_row(queue, keys),
             ("Effect", _EFFECTS[do]),
@@ -67,4 +73,4 @@ async def _apply(visit: Visit, queue: QueueGroup, do: str) -> Flash:
         raise errors[0]
     share = f"{number(len(keys) - len(errors))} of {number(len(keys))}"
     title = f"{_DONE[do].capitalize()} in only {share} partitions."
-    return refusal(title, visit.session.user, errors[0])
+    return replace(refusal(title, visit.session.user, errors[0]), is_unchanged=False)

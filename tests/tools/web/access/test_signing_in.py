@@ -131,7 +131,7 @@ def test_no_button_is_shown_in_vain(outside: Reader, closed: Redis) -> None:
         assert "do" not in asked.forms
 
     outside.sign_in("ops", "SECRET")
-    assert "Resume senders?" in outside.get(outside.get("/").links["Resume…"]).text
+    assert "Resume mail?" in outside.get(outside.get("/").links["Resume…"]).text
 
 
 def test_a_change_is_made_with_the_rights_of_who_signed_in(

@@ -38,6 +38,18 @@ return [...document.querySelectorAll('.panel')].flatMap(panel =>
   [...panel.querySelectorAll('*')].filter(part => part.checkVisibility() &&
     part.getBoundingClientRect().right > panel.getBoundingClientRect().right + 1 &&
     !isCut(part.parentElement, panel)).map(part => part.outerHTML.slice(0, 80)))"""
+# With latency, the second click comes when the first has reached the dashboard, but its
+# answer has not replaced the page. Sending the first with fetch has this effect at any
+# speed.
+_CLICK_AGAIN_AFTER_THE_FIRST_REQUEST = """
+const form = one('main form'), button = one('button.main')
+form.addEventListener('submit', async event => {
+  event.preventDefault()
+  const body = new URLSearchParams(new FormData(form))
+  await fetch(form.action, { method: 'POST', body })
+  button.click()
+}, { once: true })
+button.click()"""
 
 pytestmark = pytest.mark.slow
 
@@ -263,3 +275,81 @@ def test_ticking_a_row_selects_only_ticked_rows(
     browser.find_element(By.CSS_SELECTOR, "button[value=cancel]").click()
 
     until(browser, "Cancel 1 waiting job?")
+
+
+def click(browser: Chrome, label: str) -> None:
+    browser.find_element(By.XPATH, f"//*[text()='{label}']").click()
+
+
+def test_a_double_click_enqueues_one_job(
+    browser: Chrome, address: str, redis: Redis
+) -> None:
+    redis.xgroup_create("mail", "workers", mkstream=True)
+    redis.execute_command(
+        "XCRON", "SET", "mail", "night", "@yearly", "FIELDS", "f", "v"
+    )
+    browser.get(f"{address}/cron-run?key=mail&name=night")
+
+    browser.execute_script(_CLICK_AGAIN_AFTER_THE_FIRST_REQUEST)
+
+    until(browser, "The job was enqueued. This form was already sent")
+    assert redis.xlen("mail") == 1
+
+
+def test_a_refresh_keeps_the_focus_on_its_queue(
+    browser: Chrome, address: str, redis: Redis
+) -> None:
+    def add(queue: str, count: int) -> None:
+        for _ in range(count):
+            redis.xadd(queue, {"job": "x"})
+
+    def focused() -> str | None:
+        browser.execute_script("return renew()")
+        return browser.switch_to.active_element.get_attribute("href")
+
+    for queue, count in ("first", 3), ("second", 2):
+        redis.xgroup_create(queue, "workers", mkstream=True)
+        add(queue, count)
+    browser.get(address)
+    browser.execute_script("one('tbody a[title=second]').focus()")
+
+    add("second", 5)  # The table is sorted by the waiting jobs.
+    assert focused() == f"{address}/queue?key=second"
+    assert browser.switch_to.active_element.get_attribute("title") == "second"
+    redis.delete("second")
+    assert focused() is None
+
+
+def test_enqueue_keeps_its_input_through_back_and_a_refusal(
+    browser: Chrome, address: str, redis: Redis
+) -> None:
+    typed = {"task": "send", "args": '["ann"]', "fields": "key=a\npriority=5"}
+
+    def inputs() -> dict[str, str | None]:
+        until(browser, "Enqueue a job in mail")
+        return {
+            name: browser.find_element(By.NAME, name).get_property("value")
+            for name in typed
+        }
+
+    def ask() -> None:
+        click(browser, "Enqueue…")
+        until(browser, "Enqueue this job?")
+
+    redis.xadd("mail", {"task": "send"})
+    redis.execute_command("XCFGSET", "mail", "MAX-BACKLOG", 1)
+    browser.get(f"{address}/enqueue?key=mail")
+    for name, text in typed.items():
+        browser.find_element(By.NAME, name).send_keys(text)
+
+    ask()
+    browser.back()
+    assert inputs() == typed
+    ask()
+    click(browser, "Back")
+    assert inputs() == typed
+    ask()
+    click(browser, "Enqueue the job")
+    until(browser, "Nothing was enqueued.")
+    assert inputs() == typed
+    assert all("409" in line for line in complaints(browser))

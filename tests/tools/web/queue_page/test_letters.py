@@ -102,7 +102,7 @@ def test_chosen_ones_are_put_back_and_no_other(
     assert "2 queued for retry." in done.text
     assert left(redis) == 28
     assert ids[0] not in done.entries
-    again = reader.send(question.forms["do"])
+    again = reader.send_from_another_tab(question.forms["do"])
     assert "0 queued for retry. 2 were no longer dead." in again.text
 
 

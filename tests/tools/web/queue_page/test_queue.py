@@ -70,7 +70,7 @@ def test_a_group_is_paused_and_resumed(reader: Reader, ids: list[str]) -> None: 
     ):
         page = reader.get(f"{PAGE}&group=thumbs")
         question = reader.get(page.links[button])
-        assert "thumbs?" in question.text
+        assert "thumbs on resize?" in question.text
         assert words in reader.send(question.forms["do"]).text
 
 
