@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from asyncio import CancelledError
 from base64 import b64decode
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -110,7 +111,9 @@ class Login:
             refund = self._rate_limiter.begin(source)
             try:
                 await self._sessions.authenticate(server)
-            except Unreachable:
+            except Unreachable, CancelledError:
+                # A scrape is cancelled at its deadline. If that counted as a wrong
+                # password, a hung server would lock Prometheus out.
                 refund()
                 raise
             refund()
