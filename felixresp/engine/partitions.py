@@ -33,6 +33,12 @@ def unexpected_wait(first_wait: int, late_ms: int) -> int:
     return first_wait if first_wait > late_ms else 0
 
 
+def unexpected_expiries(expired: float, jobs: float) -> int:
+    """Return how many of a queue's recent jobs max-age-ms has dropped, or 0 if that is
+    at most a tenth. Queues drop a few stale jobs on purpose."""
+    return int(expired) if 10 * expired > jobs else 0
+
+
 def long_delay(first_wait: float, overdue_run: float) -> float:
     """Return for how long a job has waited or run, if that is too long; else 0."""
     return max(first_wait if first_wait >= LONG_WAIT_MS else 0, overdue_run)

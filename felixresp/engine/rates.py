@@ -19,12 +19,33 @@ if TYPE_CHECKING:
 
 MINUTE_MS: Final = 60_000
 MINUTES: Final = 60  # Length of the history.
+RECENT_MINUTES: Final = 15  # How long refused and expired jobs count as recent.
 DIGITS: Final = 3  # Decimals in reported per-second rates.
 
 
 def next_minute(now_ms: int) -> int:
     """Return the time at which the next minute begins."""
     return (now_ms // MINUTE_MS + 1) * MINUTE_MS
+
+
+def add_to_minute(
+    by_minute: dict[int, int] | None, count: int, now_ms: int, minutes: int
+) -> dict[int, int]:
+    """Count rare events by the number of their minute, and return the counts. Those of
+    the current minute and the ``minutes`` before it are kept."""
+    by_minute, minute = by_minute or {}, now_ms // MINUTE_MS
+    by_minute[minute] = by_minute.get(minute, 0) + count
+    if len(by_minute) > minutes + 1:
+        del by_minute[min(by_minute)]
+    return by_minute
+
+
+def sum_of_minutes(by_minute: dict[int, int] | None, now_ms: int, minutes: int) -> int:
+    """Add up the counts of the current minute and the ``minutes`` before it."""
+    if by_minute is None:
+        return 0
+    first = now_ms // MINUTE_MS - minutes
+    return sum([count for at, count in by_minute.items() if at >= first])
 
 
 class _Counts:

@@ -47,9 +47,10 @@ FIELDS = {
         also-blocked-by keys-blocked-by lapsed has-suspects has-keys unseen paused-keys
         paused-jobs paused-waiting paused-retrying largest-paused trimmed-hour abandoned
         group-count scheduled next-due cron-schedules retention held-by group id state
-        due-field unique-field max-backlog first-wait overdue-run backlog-full scheduled
+        due-field unique-field max-backlog first-wait overdue-run backlog-full
+        recently-refused recently-expired recent-jobs scheduled
         first-wait overdue-run paused-keys paused-jobs unexpected-wait trimmed-hour
-        full-backlogs paused-backlogs""",
+        full-backlogs paused-backlogs recently-refused unexpected-expired""",
     "XGROUP DESCRIBE jobs workers": """
         head cursor tail lag backlog in-flight claimed delayed owed dead-letters
         redriven oldest-pending id age state holder attempts next-deadline blocked-by

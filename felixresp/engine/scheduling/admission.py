@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from felixresp.engine.errors import BacklogFull, BadDueTime, DueWithID
 from felixresp.engine.ids import EntryID, format_id
+from felixresp.engine.rates import RECENT_MINUTES, add_to_minute
 from felixresp.engine.scheduling.schedule import schedule_entry
 from felixresp.engine.streams import unique
 from felixresp.engine.streams.stream_settings import StreamSettings, field_value
@@ -56,7 +57,11 @@ def admit(
 
     duplicate = unique.waiting_duplicate(stream, digest, fields, wall_ms)
     if not duplicate and limited and settings.max_backlog and _is_full(stream, due_ms):
-        stream.last_refusal = stream.ledger.now_ms, settings.max_backlog
+        now_ms = stream.ledger.now_ms
+        stream.last_refusal = now_ms, settings.max_backlog
+        stream.refused_by_minute = add_to_minute(
+            stream.refused_by_minute, 1, now_ms, RECENT_MINUTES
+        )
         raise BacklogFull
     return Admission(digest, duplicate, due_ms)
 

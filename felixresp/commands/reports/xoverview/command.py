@@ -163,6 +163,7 @@ def queue_counts(options: Options, ranking: Ranking) -> dict[bytes, Reply]:
         b"matching": states[options.state] if options.state else ranking.queues,
         b"queues": ranking.queues,
         ANY_PAUSED: states[ANY_PAUSED],
+        b"unexpected-expired": ranking.unexpected_expired,
     }
 
 
@@ -267,6 +268,11 @@ class _Overview:
         reply[b"trimmed-hour"] = self._sums.trimmed_hour
         reply[b"full-backlogs"] = self._sums.full_backlogs
         reply[b"paused-backlogs"] = self._sums.paused_backlogs
+        reply[b"recently-refused"] = self._sums.recently_refused
+        # Under BYQUEUE this total is there already, judged by whole queues. It moves to
+        # the end, so that the released fields keep their positions.
+        expired = reply.pop(b"unexpected-expired", self._sums.unexpected_expired)
+        reply[b"unexpected-expired"] = expired
 
         if options.lists:
             reply[b"lists"] = yield from self._show_lists()
@@ -420,7 +426,8 @@ class _Overview:
             row.retrying, row.dead_letters, row.added_rate, row.finished_rate,
             age_ms(row.oldest_ms, self._now_ms), row.routine_retries,
             long_delay(row.first_wait_ms, row.overdue_run_ms), row.paused_keys,
-            row.is_full or row.trimmed_hour > 0, row.paused_groups,
+            row.is_full or row.trimmed_hour + row.recently_refused > 0,
+            row.paused_groups, row.recently_expired, row.recent_jobs,
         )  # fmt: skip
 
         if options.figures:
@@ -494,6 +501,9 @@ class _Overview:
         yield b"first-wait", row.first_wait_ms
         yield b"overdue-run", row.overdue_run_ms
         yield b"backlog-full", int(row.is_full)
+        yield b"recently-refused", row.recently_refused
+        yield b"recently-expired", row.recently_expired
+        yield b"recent-jobs", row.recent_jobs
 
 
 ROWS: tuple[Row, ...] = (

@@ -8,8 +8,8 @@ from typing import Final
 from felixresp.engine.groups.stats.first_wait import first_timestamp_id
 from felixresp.engine.groups.stats.holds import Hold
 from felixresp.engine.groups.stats.overview import GroupStatus, State
-from felixresp.engine.partitions import holds_up, unexpected_wait
-from felixresp.engine.rates import MINUTE_MS, MINUTES
+from felixresp.engine.partitions import holds_up, unexpected_expiries, unexpected_wait
+from felixresp.engine.rates import MINUTE_MS, MINUTES, RECENT_MINUTES, sum_of_minutes
 from felixresp.engine.streams.gaps import next_known
 from felixresp.engine.streams.stream import Stream
 
@@ -40,6 +40,9 @@ class StreamRow:
         "paused_groups",
         "paused_jobs",
         "paused_keys",
+        "recent_jobs",
+        "recently_expired",
+        "recently_refused",
         "retrying",
         "routine_retries",
         "state",
@@ -52,8 +55,7 @@ class StreamRow:
     def __init__(self, stream: Stream, now_ms: int) -> None:
         self.stream = stream
         rates = stream.ledger.rates
-        # The entries added in the current minute.
-        added = stream.entries_added - rates.moved.get(stream, stream.entries_added)
+        added = _added_in_this_minute(stream)
         self.added_rate = rates.per_second(stream.number, added, now_ms)
 
         self.state, self.needs_attention = State.IDLE, False
@@ -68,6 +70,9 @@ class StreamRow:
         self.is_at_limit = _is_full_outside_groups(stream)
         self.is_full_of_paused_jobs = False
         self._has_refused = _has_just_refused(stream, now_ms)
+        refused = stream.refused_by_minute
+        self.recently_refused = sum_of_minutes(refused, now_ms, RECENT_MINUTES)
+        self.recently_expired = self.recent_jobs = 0
 
         self.oldest_ms, self.finished_rate = 0, 0.0
         self.groups: list[GroupStatus] = []
@@ -116,6 +121,8 @@ class StreamRow:
         self.is_full_of_paused_jobs |= status.is_full_of_paused_jobs
         # A trim deletes the same jobs for every group.
         self.trimmed_hour = max(self.trimmed_hour, status.trimmed_hour)
+        if status.group.settings.group_max_age_ms or status.group.activity.expired:
+            self._add_expiries(status)
 
         self.first_wait_ms = max(self.first_wait_ms, status.first_wait_ms)
         late_ms = status.group.settings.group_late_ms
@@ -129,6 +136,19 @@ class StreamRow:
         if not self.group_count or status.finished_rate < self.finished_rate:
             self.finished_rate = status.finished_rate
         self.group_count += 1
+
+    def _add_expiries(self, status: GroupStatus) -> None:
+        """Keep the figures of the group in which max-age-ms has dropped the most jobs.
+
+        The recent jobs are the most of those added, finished and dropped. Their sum
+        would count a job twice, since a worker may acknowledge an expired job.
+        """
+        stream, expired = self.stream, status.recently_expired
+        if expired >= self.recently_expired:
+            earlier = stream.ledger.rates.hour(stream.number, RECENT_MINUTES)
+            added = sum(earlier) + _added_in_this_minute(stream)
+            self.recently_expired = expired
+            self.recent_jobs = max(added, status.recently_finished, expired)
 
     def add_unread(self, now_ms: int, wall_ahead_ms: int, *, holds_tasks: bool) -> None:
         """Fill in the row of a stream without groups. All its entries count as waiting,
@@ -158,6 +178,11 @@ class StreamRow:
 
     def worst(self) -> list[GroupStatus]:
         return sorted(self.groups, key=_group_order)[:_GROUPS_MAX]
+
+
+def _added_in_this_minute(stream: Stream) -> int:
+    moved = stream.ledger.rates.moved
+    return stream.entries_added - moved.get(stream, stream.entries_added)
 
 
 def _is_full_outside_groups(stream: Stream) -> bool:
@@ -190,6 +215,7 @@ class Sums:
         self.scheduled = self.first_wait_ms = self.overdue_run_ms = 0
         self.unexpected_wait_ms = self.trimmed_hour = 0
         self.full_backlogs = self.paused_backlogs = 0
+        self.recently_refused = self.unexpected_expired = 0
 
     def add(self, row: StreamRow) -> None:
         self.streams += 1
@@ -207,6 +233,10 @@ class Sums:
         self.trimmed_hour += row.trimmed_hour
         self.full_backlogs += int(row.is_full)
         self.paused_backlogs += int(row.is_full_of_paused_jobs)
+        self.recently_refused += row.recently_refused
+        if expired := row.recently_expired:
+            self.unexpected_expired += unexpected_expiries(expired, row.recent_jobs)
+
         if row.stream.schedule is not None:
             self.scheduled += row.stream.schedule.length
         self.added_rate += row.added_rate

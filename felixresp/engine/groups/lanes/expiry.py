@@ -11,6 +11,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.limits import DeliveryLimits
 from felixresp.engine.groups.lanes.passed_over import count_bits
 from felixresp.engine.ids import EntryID
+from felixresp.engine.rates import RECENT_MINUTES, add_to_minute
 from felixresp.engine.streams.gaps import estimate
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream_settings import outbox_ms
@@ -154,5 +155,9 @@ def _expire_unread(group: Group, before: EntryID) -> None:
 
 
 def _count_expired(group: Group, entries: int) -> None:
-    group.activity.expired += entries
-    group.ledger.counts["entries_expired"] += entries
+    activity, ledger = group.activity, group.ledger
+    activity.expired += entries
+    ledger.counts["entries_expired"] += entries
+    activity.expired_by_minute = add_to_minute(
+        activity.expired_by_minute, entries, ledger.now_ms, RECENT_MINUTES
+    )

@@ -19,6 +19,7 @@ class Activity:
         "at_limit_since_ms",
         "duplicates",
         "expired",
+        "expired_by_minute",
         "finished",
         "lapsed",
         "lapsed_connected",
@@ -70,6 +71,8 @@ class Activity:
         # save time. This many more will skip the check.
         self.unchecked_reads = 0
 
+        # Entries finished because of max-age-ms, by the number of the minute.
+        self.expired_by_minute: dict[int, int] | None = None
         # Unfinished entries that trims have deleted, by the number of the minute.
         self.trimmed: dict[int, int] | None = None
         # Jobs that were trimmed while they ran. Each counts as lost only if the group

@@ -33,7 +33,7 @@ from felixresp.engine.groups.stats.trouble import (
 )
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.partitions import LONG_WAIT_MS
-from felixresp.engine.rates import MINUTE_MS, MINUTES
+from felixresp.engine.rates import MINUTE_MS, MINUTES, RECENT_MINUTES, sum_of_minutes
 from felixresp.engine.streams.gaps import next_known
 from felixresp.job_format import GROUP, relayed_key
 
@@ -214,6 +214,17 @@ class GroupStatus:
     @property
     def trimmed_hour(self) -> int:
         return trimmed_in_last_hour(self.group, self._now_ms)
+
+    @property
+    def recently_expired(self) -> int:
+        by_minute = self.group.activity.expired_by_minute
+        return sum_of_minutes(by_minute, self._now_ms, RECENT_MINUTES)
+
+    @property
+    def recently_finished(self) -> int:
+        group = self.group
+        earlier = group.ledger.rates.hour(group.number, RECENT_MINUTES)
+        return sum(earlier) + group.activity.finished_since_sample
 
     @property
     def is_full(self) -> bool:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.errors import NotResident
 from felixresp.engine.group_log import Events
 from felixresp.engine.ids import EntryID
-from felixresp.engine.rates import MINUTE_MS, MINUTES
+from felixresp.engine.rates import MINUTES, add_to_minute, sum_of_minutes
 from felixresp.engine.streams.gaps import count_taken, may_be_deleted
 
 if TYPE_CHECKING:
@@ -127,10 +127,7 @@ def log_dropped(group: Group, ids: Sequence[EntryID]) -> None:
 
 
 def trimmed_in_last_hour(group: Group, now_ms: int) -> int:
-    by_minute, minute = group.activity.trimmed, now_ms // MINUTE_MS
-    if by_minute is None:
-        return 0
-    return sum([lost for at, lost in by_minute.items() if at >= minute - MINUTES])
+    return sum_of_minutes(group.activity.trimmed, now_ms, MINUTES)
 
 
 def _count_lost(group: Group, lost: int) -> None:
@@ -138,11 +135,8 @@ def _count_lost(group: Group, lost: int) -> None:
     ledger.counts["entries_trimmed"] += lost
     ledger.group_log.count(group, _TRIMMED, lost)
 
-    by_minute, minute = group.activity.trimmed or {}, ledger.now_ms // MINUTE_MS
-    by_minute[minute] = by_minute.get(minute, 0) + lost
-    if len(by_minute) > MINUTES + 1:
-        del by_minute[min(by_minute)]
-    group.activity.trimmed = by_minute
+    activity = group.activity
+    activity.trimmed = add_to_minute(activity.trimmed, lost, ledger.now_ms, MINUTES)
 
 
 def _may_need(group: Group, last: EntryID) -> bool:
