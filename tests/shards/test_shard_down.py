@@ -353,6 +353,9 @@ def check_metrics(outage):
         assert f'felixresp_shard_up{{shard="{outage.shard}"}} 0.0' in text
         assert not re.search(r"(?m)^felixresp_(\w+_total|waiting_entries) ", text)
     assert f'felixresp_shard_up{{shard="{1 - outage.shard}"}} 1.0' in text
+    busy = re.findall(r'felixresp_shard_busy_seconds_total{shard="(\d)"}', text)
+    assert busy == [str(1 - outage.shard)]
+    assert "\nfelixresp_node_memory_bytes{node=" in text
     assert f'stream="{outage.queues("mail")[0]}"' in text
 
 

@@ -7,7 +7,7 @@ Clients send INFO when they connect, so it does not fail while a shard is down:
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from felixresp.router.fanout import replies
 from felixresp.router.fanout.asking import ask_answering
@@ -21,6 +21,20 @@ _HIGHEST = re.compile(
     r"|avg_ttl|p\d.*"
 )
 _FIRST = re.compile(r"master_.*|second_repl_offset")
+# Each shard reaches its limits of CPU and connections by itself, and each node its
+# limit of memory. A sum would hide that, so these fields are also listed one by one.
+_BY_SHARD = (
+    "eventloop_duration_sum",
+    "connected_clients",
+    "blocked_clients",
+    "maxclients",
+)
+_BY_NODE = (
+    "used_memory",
+    "cached_nodes_bytes",
+    "total_system_memory",
+    "container_memory_ratio",
+)
 _NUMBER = re.compile(r"-?\d+(\.(\d+))?%?")
 
 _Section = dict[str, str]
@@ -28,15 +42,25 @@ _Section = dict[str, str]
 
 def info(client: Caller, request: list[bytes]) -> Operation:
     calls = yield from ask_answering(client, request)
-    found = [call.reply for call in calls if not replies.is_error(call.reply)]
+    found = [call for call in calls if not replies.is_error(call.reply)]
     if not found:
         return min(calls, key=lambda call: call.failed).reply
-    texts = [replies.text(reply).decode("latin-1") for reply in found]
-    merged = merge_info(texts, len(client.shards.ids))
+    texts = [replies.text(call.reply).decode("latin-1") for call in found]
+    nodes = {call.shard: _node_of(client, call.shard) for call in found}
+    merged = merge_info(texts, len(client.shards.ids), nodes)
     return replies.verbatim(merged.encode("latin-1"), client.resp)
 
 
-def merge_info(texts: Sequence[str], shards: int) -> str:
+def _node_of(client: Caller, shard_id: int) -> str:
+    """Return the host of the shard's primary. A shard in a directory has no host."""
+    shard = client.shards.map.by_id.get(shard_id)
+    return (shard.processes[0].host if shard and shard.processes else "") or "localhost"
+
+
+def merge_info(
+    texts: Sequence[str], shards: int, nodes: Mapping[int, str] | None = None
+) -> str:
+    """``nodes`` has the node of each shard that answered, in the order of ``texts``."""
     sections: dict[str, dict[str, list[str]]] = {}
     section: dict[str, list[str]] = {}
     for text in texts:
@@ -50,6 +74,8 @@ def merge_info(texts: Sequence[str], shards: int) -> str:
     parts = []
     for title, values in sections.items():
         fields = _merge_section(title, values)
+        if nodes:
+            fields.update(_by_shard_and_node(values, nodes))
         if title == "Server":
             fields |= {
                 "shards": f"{shards}",
@@ -58,6 +84,29 @@ def merge_info(texts: Sequence[str], shards: int) -> str:
         lines = "".join(f"{name}:{value}\r\n" for name, value in fields.items())
         parts.append(f"# {title}\r\n{lines}")
     return "\r\n".join(parts)
+
+
+def _by_shard_and_node(
+    values: Mapping[str, Sequence[str]], nodes: Mapping[int, str]
+) -> Iterator[tuple[str, str]]:
+    """Yield fields such as ``maxclients_by_shard``, with the value ``0=100,1=100``."""
+    owners_of = (
+        (_BY_SHARD, "shard", list(map(str, nodes))),
+        (_BY_NODE, "node", list(nodes.values())),
+    )
+    for names, kind, owners in owners_of:
+        for name in names:
+            # A field that some shard lacks cannot be matched with its owners.
+            if len(each := values.get(name, ())) == len(owners):
+                pairs = zip(owners, each, strict=True)
+                yield f"{name}_by_{kind}", _merge_by_owner(name, list(pairs))
+
+
+def _merge_by_owner(name: str, pairs: Sequence[tuple[str, str]]) -> str:
+    owned: dict[str, list[str]] = {}
+    for owner, value in pairs:
+        owned.setdefault(owner, []).append(value)
+    return ",".join(f"{one}={_merge_values(name, each)}" for one, each in owned.items())
 
 
 def _merge_section(title: str, values: dict[str, list[str]]) -> _Section:
