@@ -120,3 +120,35 @@ def test_workers_get_their_minute_if_a_producers_clock_is_a_little_ahead():
     driver.script(f"XADD s {driver.wall_ms + 5000}-0 f v")
 
     assert group(driver)["state"] == "runs"
+
+
+@pytest.mark.parametrize(
+    ("settings", "state"),
+    [
+        ("", "behind"),
+        (f"late-ms {HOUR_MS}", "runs"),
+        (f"late-ms {MINUTE_MS}", "late"),
+    ],
+)
+def test_a_backlog_may_grow_within_late_ms(settings, state):
+    clocked, driver = started(settings)
+    for _ in range(14):
+        add(driver, 4)
+        finish(driver, 1)
+        clocked.advance(MINUTE_MS // 2)
+
+    assert group(driver)["state"] == state
+
+
+@pytest.mark.parametrize(("in_flight", "state"), [(1, "runs"), (0, "unread")])
+def test_late_ms_excuses_max_in_flight_but_not_missing_workers(in_flight, state):
+    clocked, driver = started(
+        f"late-ms {HOUR_MS} max-in-flight 1 visibility-timeout-ms {HOUR_MS}"
+    )
+    add(driver, 2)
+    if in_flight:
+        driver.script("XPOLL s g a")
+
+    clocked.advance(2 * MINUTE_MS)
+
+    assert group(driver)["state"] == state

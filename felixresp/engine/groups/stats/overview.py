@@ -368,8 +368,17 @@ class GroupStatus:
             return State.STUCK
 
         state = self._find_worker_problem(now_ms) or (State.CAP if is_at_cap else None)
-        is_late = 0 < group.settings.group_late_ms < self.first_wait_ms
-        return min(state or State.LATE, State.LATE) if is_late else state
+        return self._judge_by_late_ms(state)
+
+    def _judge_by_late_ms(self, state: State | None) -> State | None:
+        late_ms = self.group.settings.group_late_ms
+        if 0 < late_ms < self.first_wait_ms:
+            return min(state or State.LATE, State.LATE)
+
+        # A backlog within late-ms is normal. Without a first wait, as when only retries
+        # wait, late-ms cannot judge the backlog, so the state stays.
+        is_backlog = state in (State.BEHIND, State.CAP)
+        return None if is_backlog and late_ms and self.first_wait_ms else state
 
     def _find_worker_problem(self, now_ms: int) -> State | None:
         """Return UNREAD if there are no workers, OVERDUE if a long job blocks one,
