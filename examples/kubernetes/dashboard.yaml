@@ -33,6 +33,7 @@ spec:
         - name: dashboard
           image: registry.example/felixresp:0.11.0
           # It has no password of its own. Behind an Ingress, add --public-url.
+          # To autoscale with Prometheus, add --metrics-match for your queues.
           args: [web, "redis://felixresp:6379", "--listen=*"]
           ports:
             - {name: http, containerPort: 8379}

@@ -11,6 +11,7 @@ from contextlib import closing
 from datetime import UTC, datetime
 
 import pytest
+import yaml
 from redis import Redis
 
 from felixresp.cli.web import requires_sign_in
@@ -286,25 +287,54 @@ def test_the_probes_pass(shell):
     shell.check(MONITORING, "Liveness and readiness")
 
 
+def check_query(folder, query, scrape, *values):
+    """Let Prometheus answer the query from one scrape, of each of two dashboards."""
+    lines = [line for line in scrape.splitlines() if line.startswith("felixresp")]
+    series = []
+    for name, text in (line.rsplit(" ", 1) for line in lines):
+        metric, _, labels = name.partition("{")
+        for instance in "ab":
+            labelled = f'{metric}{{instance="{instance}",{labels or "}"}'
+            series.append({"series": labelled, "values": text})
+
+    expected = {"expr": query, "exp_samples": [{"value": one} for one in values]}
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [expected]}
+    file = folder / "test.json"
+    file.write_text(json.dumps({"tests": [test]}))
+    subprocess.run(["promtool", "test", "rules", file], check=True, timeout=WAIT_S)
+
+
+@needs("promtool")
+@pytest.mark.slow
+def test_an_autoscaler_gets_one_result_and_none_in_an_outage(shop, shell, tmp_path):
+    of_stream, of_list = MONITORING.blocks("promql")
+    _, of_celery = Page("reference/jobs/celery.md").blocks("promql")
+    (trigger,) = yaml.safe_load(*MONITORING.blocks("yaml", "Autoscaling"))
+    assert trigger["metadata"]["query"].split() == of_list.split()
+    assert trigger["metadata"]["ignoreNullValues"] == "false"
+
+    empty = shell.run("curl -s http://127.0.0.1:8379/metrics")
+    for group in ("workers", "archive"):
+        shop.ask(f"XGROUP CREATE celery {group} 0 MKSTREAM")
+    shop.ask("XADD celery * task send")
+    scrape = shell.run("curl -s http://127.0.0.1:8379/metrics")
+    check_query(tmp_path, of_celery, scrape, 1)
+
+    without_a_shard = re.sub(r"(?m)^felixresp_waiting_entries .*", "", scrape)
+    for query in (of_stream, of_list, of_celery):
+        check_query(tmp_path, query, empty, 0)
+        for outage in ("", "felixresp_up 0", without_a_shard):
+            check_query(tmp_path, query, outage)
+
+
 @needs("promtool")
 def test_autoscaling_counts_only_what_workers_can_run(shop, shell, tmp_path):
     shop.every_state()
     shop.redis.lpush("celery", *range(350))
 
     def check(query, value):
-        """Prometheus itself answers the query, from one scrape."""
-        lines = shell.run("curl -s http://127.0.0.1:8379/metrics").splitlines()
-        pairs = [line.rsplit(" ", 1) for line in lines if line.startswith("felixresp")]
-        series = [{"series": name, "values": text} for name, text in pairs]
-        expected = {"expr": f"sum({query})", "exp_samples": [{"value": value}]}
-        test = {
-            "interval": "1m",
-            "input_series": series,
-            "promql_expr_test": [expected],
-        }
-        file = tmp_path / "test.json"
-        file.write_text(json.dumps({"tests": [test]}))
-        subprocess.run(["promtool", "test", "rules", file], check=True, timeout=WAIT_S)
+        scrape = shell.run("curl -s http://127.0.0.1:8379/metrics")
+        check_query(tmp_path, query, scrape, value)
 
     of_stream, of_list = MONITORING.blocks("promql")
     check(of_stream, 2)
@@ -323,7 +353,7 @@ def test_autoscaling_counts_only_what_workers_can_run(shop, shell, tmp_path):
 def test_prometheus_takes_the_configuration(tmp_path):
     shutil.copy(ROOT / "examples/alerts.yml", tmp_path)
     file = tmp_path / "prometheus.yml"
-    file.write_text(*MONITORING.blocks("yaml"))
+    file.write_text(*MONITORING.blocks("yaml", "Prometheus and Grafana"))
 
     subprocess.run(["promtool", "check", "config", file], check=True, timeout=WAIT_S)
 
