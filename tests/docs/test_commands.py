@@ -50,7 +50,7 @@ FIELDS = {
         due-field unique-field max-backlog first-wait overdue-run backlog-full
         recently-refused recently-expired recent-jobs scheduled
         first-wait overdue-run paused-keys paused-jobs unexpected-wait trimmed-hour
-        full-backlogs paused-backlogs recently-refused unexpected-expired""",
+        full-backlogs paused-backlogs recently-refused unexpected-expired any-paused""",
     "XGROUP DESCRIBE jobs workers": """
         head cursor tail lag backlog in-flight claimed delayed owed dead-letters
         redriven oldest-pending id age state holder attempts next-deadline blocked-by

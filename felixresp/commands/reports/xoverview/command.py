@@ -243,9 +243,11 @@ class _Overview:
         options, reply = self._options, dict(self._summary())
         page: Sequence[bytes]
         worst: Sequence[bytes]
+        counts: dict[bytes, Reply] = {}
         if options.by_queue:
             ranking = yield from options.rank(self._queues)
-            reply |= queue_counts(options, ranking)
+            counts = queue_counts(options, ranking)
+            reply[b"queues"] = ranking.queues
             reply[b"retrying"] = self._sums.retrying
             page, worst = ranking.page, ranking.worst
         else:
@@ -269,10 +271,9 @@ class _Overview:
         reply[b"full-backlogs"] = self._sums.full_backlogs
         reply[b"paused-backlogs"] = self._sums.paused_backlogs
         reply[b"recently-refused"] = self._sums.recently_refused
-        # Under BYQUEUE this total is there already, judged by whole queues. It moves to
-        # the end, so that the released fields keep their positions.
-        expired = reply.pop(b"unexpected-expired", self._sums.unexpected_expired)
-        reply[b"unexpected-expired"] = expired
+        reply[b"unexpected-expired"] = self._sums.unexpected_expired
+        reply[ANY_PAUSED] = self._states[ANY_PAUSED]
+        reply |= counts  # Under BYQUEUE, the counts of queues replace those of streams.
 
         if options.lists:
             reply[b"lists"] = yield from self._show_lists()
@@ -451,7 +452,6 @@ class _Overview:
         yield b"streams", sums.streams
         yield b"states", _state_counts(self._states)
         yield b"matching", self._states[self._options.state]
-        yield ANY_PAUSED, self._states[ANY_PAUSED]
         yield b"waiting", sums.waiting
         yield b"in-work", sums.in_progress
         yield b"oldest", age_ms(sums.oldest_ms, self._now_ms)
