@@ -57,13 +57,15 @@ def admit(
 
     duplicate = unique.waiting_duplicate(stream, digest, fields, wall_ms)
     if not duplicate and limited and settings.max_backlog and _is_full(stream, due_ms):
-        now_ms = stream.ledger.now_ms
-        stream.last_refusal = now_ms, settings.max_backlog
-        stream.refused_by_minute = add_to_minute(
-            stream.refused_by_minute, 1, now_ms, RECENT_MINUTES
-        )
+        stream.last_refusal = stream.ledger.now_ms, settings.max_backlog
         raise BacklogFull
     return Admission(digest, duplicate, due_ms)
+
+
+def count_refusal(stream: Stream) -> None:
+    stream.refused_by_minute = add_to_minute(
+        stream.refused_by_minute, 1, stream.ledger.now_ms, RECENT_MINUTES
+    )
 
 
 def enter(

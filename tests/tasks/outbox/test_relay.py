@@ -138,6 +138,7 @@ def test_full_and_unknown_queues_hold_up_no_other(
     assert isinstance(relay.holds["full"].error, QueueFull)
     assert relay.error is None
     assert reader.other_queues(list(app.queues)) == {"Default": 1, "default ": 1}
+    assert client.execute_command("XOVERVIEW")["recently-refused"] == 0
     client.execute_command("XCFGSET full MAX-BACKLOG 0")
     clock.now += 1
     assert relay.move(reader) + relay.move(reader) == BATCH + 3

@@ -307,13 +307,14 @@ def test_a_child_of_an_older_worker_counts_by_its_result(app, shop, worker, queu
     assert job.result(0) == [7]
 
 
-def test_a_full_queue_holds_back_the_fan_out(app, shop, worker):
+def test_a_full_queue_holds_back_the_fan_out(app, shop, worker, queues):
     app.configure_queue("parts", max_backlog=30)
     job = shop.whole.enqueue(110)
     worker.run_until_empty()
 
     assert job.result(0) == list(range(110))
     assert set(shop.runs.values()) == {1}
+    assert fields_of(queues.call("XOVERVIEW"))["recently-refused"] == 0
 
 
 def test_suspended_parents_leave_room_for_their_children(app, shop, worker):
