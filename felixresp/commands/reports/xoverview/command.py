@@ -34,6 +34,7 @@ from felixresp.commands.reports.xoverview.queues import (
     ANY_PAUSED,
     ATTENTION,
     DEAD,
+    LOSING,
     ORDERS,
     STREAMS_MAX,
     TOO_MANY,
@@ -130,7 +131,8 @@ class Options:
             pattern = args.bytes()
             self.matches, self.key = matcher(pattern), only_match(pattern)
         elif option == b"STATE":
-            self.state = _one_of((*STATES.values(), ATTENTION, DEAD, ANY_PAUSED), args)
+            filters = *STATES.values(), ATTENTION, DEAD, ANY_PAUSED, LOSING
+            self.state = _one_of(filters, args)
         elif option == b"SORT":
             self.sort = _one_of(ORDERS, args)
         elif option == b"SKIP":
