@@ -14,7 +14,9 @@ from redis import ResponseError
 
 import felixresp.celery
 from felixresp.cli import main
+from felixresp.client.errors import ReplyError
 from felixresp.tasks import App
+from felixresp.tools.queries.queues import ask_queues
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import WAIT_S
 from tests.support.wire import Wire
@@ -94,6 +96,15 @@ def test_a_tool_asks_once(word, command, port, tmp_path, capsys):
 
     assert SENTENCE in capsys.readouterr().err
     assert sent == [word]
+
+
+def test_one_shard_behind_an_old_router_does_not_pass_for_all():
+    trips = ask_queues("STATE", "any-paused")
+    next(trips)
+    trips.send([ReplyError("ERR BYQUEUE needs all shards: send it to the plain port")])
+
+    with pytest.raises(ReplyError, match=SENTENCE):
+        trips.send([{b"queues": 0}])  # The router ranks queues without that option.
 
 
 @pytest.mark.slow
