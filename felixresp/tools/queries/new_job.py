@@ -62,8 +62,14 @@ def check_fields(fields: Fields, queue: QueueGroup, *, names_task: bool) -> None
     is_task = names_task or queue.is_of_tasks
     due_fields = {stream.due_field for stream in queue.queue.streams}
     for name, value in fields:
-        if name in due_fields or (is_task and name == DUE_FIELD.encode()):
+        if name in due_fields:
             _check_due_time(name, value)
+        elif is_task and value and name == DUE_FIELD.encode():
+            msg = (
+                f"this queue ignores {DUE_FIELD}, and would run the job at once: leave"
+                " it out, or make it the stream's DUE-FIELD with XCFGSET"
+            )
+            raise ValueError(msg)
         elif is_task and value and name in _JSON_FIELDS:
             _check_json(name, value)
         elif is_task and value and name == b"priority":

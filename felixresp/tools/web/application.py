@@ -23,7 +23,7 @@ from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.metrics_endpoint import MetricsEndpoint
 from felixresp.tools.web.pages import bulk, dead_change, give_up, key_change, pausing
 from felixresp.tools.web.pages.cron import cron, run_now, run_question
-from felixresp.tools.web.pages.enqueue import enqueue, enqueue_form
+from felixresp.tools.web.pages.enqueue import enqueue, enqueue_form, form_in_outage
 from felixresp.tools.web.pages.entry import entry
 from felixresp.tools.web.pages.job_change import change_job, job_question
 from felixresp.tools.web.pages.list_queue import list_queue
@@ -219,18 +219,24 @@ class Application:
         session = self._login.session(request)
         session.server.expire_connections()
 
+        has_token = False
         try:
-            await self._sessions.admit(session)
             visit = Visit(session, await read_form(request))
-            if not compare_digest(visit.text("token").encode(), session.token.encode()):
+            token = visit.text("token").encode()
+            has_token = compare_digest(token, session.token.encode())
+            await self._sessions.admit(session)
+            if not has_token:
                 text = "Your session has changed. Go back and reload the page."
                 return self._message(request, 403, _UNCHANGED, text)
             result = await act_once(visit, partial(_naming_down_shards, apply, visit))
-            return self._responses.respond(request, session, result)
         except SignedOut:
             return await self._login.require_sign_in(request)
         except (Hidden, Unreachable, ReplyError, ValueError) as error:
-            return self._responses.failed(request, session, error)
+            # Only the form Enqueue has much typed input, which an outage must not lose.
+            if not (has_token and apply is enqueue and isinstance(error, Unreachable)):
+                return self._responses.failed(request, session, error)
+            result = form_in_outage(visit, error)
+        return self._responses.respond(request, session, result)
 
     def _message(
         self, request: web.Request, status: int, title: str, text: str = ""

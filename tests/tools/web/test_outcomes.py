@@ -6,7 +6,7 @@ from html import unescape
 import pytest
 from redis import Redis
 
-from felixresp.tools.web import responses
+from felixresp.tools.web import responses, sent_forms
 from felixresp.tools.web.backend import Backend, Unreachable
 from tests.support.server_process import HOST, ServerProcess
 from tests.tools.web.jobs import bury
@@ -57,7 +57,8 @@ def confirmations(reader, redis):
 
 
 @pytest.mark.parametrize("route", ["enqueue", "cron-run", "key", "job", "do", "bulk"])
-def test_a_form_that_is_sent_twice_reports_one_success(reader, redis, route):
+def test_a_double_click_reports_one_success(reader, redis, route, monkeypatch):
+    monkeypatch.setattr(sent_forms, "seconds", lambda: 0)
     form = confirmations(reader, redis)[route]
     before = redis.xlen("mail")
 
@@ -66,6 +67,38 @@ def test_a_form_that_is_sent_twice_reports_one_success(reader, redis, route):
     assert [answer.note_colour for answer in answers] == ["succeeded"] * 3
     if route in ("enqueue", "cron-run"):
         assert redis.xlen("mail") == before + 1
+
+
+def test_a_form_that_is_sent_again_later_is_no_success(reader, redis, monkeypatch):
+    form = reader.get(f"/ask?{MAIL}&do=pause").forms["do"]
+    reader.send(form)
+    redis.execute_command("XGROUP RESUME mail workers")
+    later_s = sent_forms.seconds() + 10
+    monkeypatch.setattr(sent_forms, "seconds", lambda: later_s)
+
+    answer = reader.send(form)
+
+    assert "has not acted again. To repeat it, open it anew" in answer.text
+    assert answer.note_colour == "warn"
+    assert reader.send_from_another_tab(form).note_colour == "succeeded"
+
+
+def test_the_rest_can_be_redriven_from_the_form_of_a_trial(reader, redis):
+    bury(redis, "mail", "workers", ["oops"] * 25)
+    form = reader.get(f"/ask?{MAIL}&do=redrive&which=match").forms["do"]
+
+    assert "10 queued for retry" in reader.send(form, ("limit", "10")).text
+    assert "15 queued for retry" in reader.send(form).text
+
+
+def test_a_pause_or_resume_that_changes_nothing_is_no_success(reader):
+    def colour(do):
+        form = reader.get(f"/ask?{MAIL}&do={do}").forms["do"]
+        return reader.send(form).note_colour
+
+    colours = [colour(do) for do in ("resume", "pause", "pause", "resume")]
+
+    assert colours == ["warn", "succeeded", "warn", "succeeded"]
 
 
 def test_a_refused_form_may_be_sent_again(reader, redis):
@@ -108,6 +141,7 @@ def test_a_form_says_that_nothing_was_changed_while_the_server_is_down(tmp_path)
             assert re.search("Nothing was (changed|enqueued)", answer.text), route
             assert "Retrying" not in answer.text
             assert "data-every" not in answer.html
+        assert inputs(reader.send(forms["enqueue"])) == {"task": "send"}
 
 
 def test_an_unknown_outcome_stays_on_the_page_and_is_not_sent_again(
@@ -171,6 +205,14 @@ def test_a_wrong_value_does_not_pass_the_form(reader, line):
 
     assert f"Check the job: {line.partition('=')[0]} must be" in page.text
     assert (page.status, inputs(page)) == (400, {"task": "send", "fields": line})
+
+
+def test_a_delay_that_the_queue_would_ignore_does_not_pass_the_form(reader, redis):
+    redis.xgroup_create("plain", "workers", mkstream=True)
+
+    page = ask_to_enqueue(reader, "key=plain", task="send", fields="run_after=+600000")
+
+    assert (page.status, "this queue ignores run_after" in page.text) == (400, True)
 
 
 def test_back_and_a_refusal_keep_the_input(reader, redis):

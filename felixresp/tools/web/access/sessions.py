@@ -51,8 +51,8 @@ class Session:
         self.token = secrets.token_urlsafe()
         self.cache: LRUCache[object] = LRUCache(_CACHE_SIZE)
         self.actions: LRUCache[Background] = LRUCache(ACTIONS_MAX)
-        # The outcome of each confirmation, by its form's ID.
-        self.sent_forms: LRUCache[asyncio.Task[Any]] = LRUCache(_SENT_FORMS_MAX)
+        # The outcome of each confirmation and when it was sent, by its values' digest.
+        self.sent_forms = LRUCache[tuple[asyncio.Task[Any], float]](_SENT_FORMS_MAX)
 
     async def close(self) -> None:
         await asyncio.gather(*(action.stop() for action in self.actions.values()))

@@ -35,7 +35,6 @@ _INPUTS = "task", "args", "kwargs", "fields"
 _BYTES_MAX, _FIELDS_MAX = 16 * 1024, 50
 _EQUALS = re.compile(rb"\s*=\s*")
 _NOTHING = "Nothing was enqueued."
-_UNREACHABLE = no_change("The server is unreachable.", _NOTHING, is_bad=True)
 _CELERY = Message(
     409,
     "This is a Celery queue",
@@ -57,11 +56,7 @@ async def enqueue_form(visit: Visit) -> Page | Message:
 async def enqueue(visit: Visit) -> Page | Redirect | Message:
     """Ask about the form's job, or enqueue the job of a confirmation. If that fails,
     show the form again, with what was typed."""
-    typed = _typed(visit)
-    try:
-        queue = await _target(visit)
-    except Unreachable:
-        return _form(visit, typed, _UNREACHABLE, 503)
+    typed, queue = _typed(visit), await _target(visit)
     if queue.is_of_celery:
         return _CELERY
     if visit.text("edit"):
@@ -79,6 +74,12 @@ async def enqueue(visit: Visit) -> Page | Redirect | Message:
         return await _enqueue_confirmed(visit, queue, key, fields)
     hidden = {**typed, "stream": key, "job_id": job_id}
     return _confirmation(queue, key, fields, hidden)
+
+
+def form_in_outage(visit: Visit, error: Unreachable) -> Page:
+    """Keep what was typed, although the server is unreachable."""
+    note = refusal(_NOTHING, visit.session.user, error)
+    return _form(visit, _typed(visit), note, 503)
 
 
 async def _enqueue_confirmed(

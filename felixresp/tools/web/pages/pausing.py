@@ -13,7 +13,7 @@ from felixresp.tools.web.backend import Unreachable
 from felixresp.tools.web.dead_letters.search import letter_group
 from felixresp.tools.web.links import Link
 from felixresp.tools.web.question import Question, group_row
-from felixresp.tools.web.refusals import NO_REPLY, read_only, refusal
+from felixresp.tools.web.refusals import NO_REPLY, no_change, read_only, refusal
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 _EFFECTS = {
@@ -22,6 +22,7 @@ _EFFECTS = {
     "resume": "Delivery resumes at once.",
 }
 _DONE = {"pause": "paused", "resume": "resumed"}
+_ALREADY = {"pause": "is already paused", "resume": "is not paused"}
 
 
 async def question(visit: Visit) -> Page | Message:
@@ -67,6 +68,8 @@ async def change(visit: Visit) -> Redirect:
 async def _apply(visit: Visit, queue: QueueGroup, do: str) -> Flash:
     keys = queue.group_keys
     errors = await visit.session.server.run(pause_or_resume(do, keys, queue.group))
+    if not errors and _was_already(queue, do):
+        return no_change(f"The group {_ALREADY[do]}.")
     if not errors:
         return Flash(f"Group {_DONE[do]}.")
     if len(errors) == len(keys):
@@ -74,3 +77,10 @@ async def _apply(visit: Visit, queue: QueueGroup, do: str) -> Flash:
     share = f"{number(len(keys) - len(errors))} of {number(len(keys))}"
     title = f"{_DONE[do].capitalize()} in only {share} partitions."
     return replace(refusal(title, visit.session.user, errors[0]), is_unchanged=False)
+
+
+def _was_already(queue: QueueGroup, do: str) -> bool:
+    """Whether each partition was as asked before the change."""
+    members = queue.queue.members(queue.group).values()
+    paused = ["paused" in one.also_blocked_by for one in members]
+    return paused == [do == "pause"] * len(queue.group_keys)

@@ -292,7 +292,8 @@ def test_a_double_click_enqueues_one_job(
 
     browser.execute_script(_CLICK_AGAIN_AFTER_THE_FIRST_REQUEST)
 
-    until(browser, "The job was enqueued. This form was already sent")
+    until(browser, "This form was already sent")
+    until(browser, "The job was enqueued.")
     assert redis.xlen("mail") == 1
 
 
