@@ -98,13 +98,15 @@ def test_a_tool_asks_once(word, command, port, tmp_path, capsys):
     assert sent == [word]
 
 
-def test_one_shard_behind_an_old_router_does_not_pass_for_all():
+def test_one_shard_behind_an_old_router_does_not_pass_for_all(port):
+    with Wire(port) as wire:  # Without the new filter, such a router ranks the queues.
+        ranked = wire.call("XOVERVIEW", "LISTS", "BYQUEUE")
     trips = ask_queues("STATE", "any-paused")
     next(trips)
     trips.send([ReplyError("ERR BYQUEUE needs all shards: send it to the plain port")])
 
     with pytest.raises(ReplyError, match=SENTENCE):
-        trips.send([{b"queues": 0}])  # The router ranks queues without that option.
+        trips.send([ranked])
 
 
 @pytest.mark.slow

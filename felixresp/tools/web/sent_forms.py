@@ -72,6 +72,7 @@ def _as_repeated(result: _Result, *, is_late: bool) -> _Result:
     if not is_late:
         text = f"{note.text} {_REPEATED}".strip()
         return replace(result, note=replace(note, text=text))
-    text = f"To repeat it, open it anew. Its outcome was: {note.title} {note.text}"
-    late = replace(note, title=_REPEATED, text=text.strip(), is_unchanged=True)
+    outcome = f"{note.title} {note.text}".strip()
+    text = f"To repeat the change, open the form again. The first time: {outcome}"
+    late = replace(note, title=_REPEATED, text=text, is_unchanged=True)
     return replace(result, note=late)

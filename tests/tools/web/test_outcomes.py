@@ -78,7 +78,7 @@ def test_a_form_that_is_sent_again_later_is_no_success(reader, redis, monkeypatc
 
     answer = reader.send(form)
 
-    assert "has not acted again. To repeat it, open it anew" in answer.text
+    assert "has not acted again. To repeat the change" in answer.text
     assert answer.note_colour == "warn"
     assert reader.send_from_another_tab(form).note_colour == "succeeded"
 
