@@ -15,7 +15,7 @@ from tests.storage.harness import JournalHarness
 from tests.storage.test_eviction import busy_past, look_twice
 
 START_MS = 1_700_000_000_000
-OF_THE_PAST = ("group", "finished_rate")
+OF_THE_PAST = ("group", "finished_rate", "recently_finished", "recently_expired")
 
 
 def figures(group: Group, now_ms: int = START_MS + 120_000) -> dict[str, Any]:
