@@ -16,6 +16,7 @@ import pytest
 import redis
 from psycopg.rows import dict_row
 
+from felixresp.client.round_trips import fields_of
 from felixresp.tasks import App, QueueFull, connection
 from felixresp.tasks.job.locator import scheduled_jobs
 from felixresp.tasks.outbox import database as database_module
@@ -138,7 +139,8 @@ def test_full_and_unknown_queues_hold_up_no_other(
     assert isinstance(relay.holds["full"].error, QueueFull)
     assert relay.error is None
     assert reader.other_queues(list(app.queues)) == {"Default": 1, "default ": 1}
-    assert client.execute_command("XOVERVIEW")["recently-refused"] == 0
+    (overview,) = app.server.send([("XOVERVIEW",)])
+    assert fields_of(overview)["recently-refused"] == 0
     client.execute_command("XCFGSET full MAX-BACKLOG 0")
     clock.now += 1
     assert relay.move(reader) + relay.move(reader) == BATCH + 3
