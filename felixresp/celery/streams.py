@@ -21,9 +21,9 @@ from felixresp.celery.postponed import unless_shard_down
 from felixresp.client.setting_values import group_settings_of
 from felixresp.job_format import (
     CELERY_FOLLOW_MAX_MS,
-    CELERY_IN_FLIGHT_MAX,
     DUE_FIELD,
     GROUP,
+    GROUP_LIMIT_MAX,
     is_task_stream,
     side_key,
 )
@@ -40,7 +40,7 @@ _SETTINGS = {
     "visibility-timeout-ms": 5000,
     "learn-visibility": "no",
     "max-attempts": 5,
-    "max-in-flight": CELERY_IN_FLIGHT_MAX,  # The workers' prefetch is the limit.
+    "max-in-flight": GROUP_LIMIT_MAX,  # The workers' prefetch is the limit.
 }
 _TASK_SETTINGS = {"durable-claims": "yes"}  # Queues of replies do not get these.
 # An idle time that no entry reaches. XREADGROUP gets the option CLAIM only so that its

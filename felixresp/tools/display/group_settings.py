@@ -7,13 +7,13 @@ from collections.abc import Collection, Mapping, Sequence
 
 from felixresp.diagnosis.notes import pace
 from felixresp.engine.groups.modes import REDIS
+from felixresp.job_format import GROUP_LIMIT_MAX
 from felixresp.text.escaping import printable
 from felixresp.text.formatting import counted, period
 from felixresp.tools.queries.details import Description
 from felixresp.tools.queries.queues.groups import as_description
 
 _Row = tuple[str, str]  # A label and a value.
-_COUNT_UNLIMITED = 2**31 - 1  # The libraries store this where 0 is not allowed.
 _COUNT_LIMITS = "max-in-flight", "max-dead-letters", "max-acked-ahead-ranges"
 # What a setting's value means, where it is not the number that it seems to be.
 _MEANINGS = {
@@ -70,7 +70,7 @@ def _chosen_value(group: Description, name: str) -> str:
 
 
 def _meaning(name: str, value: str) -> str:
-    if name in _COUNT_LIMITS and int(value) >= _COUNT_UNLIMITED:
+    if name in _COUNT_LIMITS and int(value) >= GROUP_LIMIT_MAX:
         return "no limit"
     return _MEANINGS.get((name, value), "")
 
