@@ -79,7 +79,7 @@ def _read_key(server: Client, queue: QueueGroup, key: bytes) -> KeyRow | None:
 def mention_paused_group(queue: QueueGroup) -> None:
     """Say that no key's jobs run, if the group itself is paused."""
     members = queue.queue.members(queue.group).values()
-    if any("paused" in (one.state, *one.also_blocked_by) for one in members):
+    if any(one.is_paused for one in members):
         note(f"The group itself is paused: {hint('resume', queue.key, queue.group)}")
 
 

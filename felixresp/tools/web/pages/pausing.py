@@ -82,5 +82,5 @@ async def _apply(visit: Visit, queue: QueueGroup, do: str) -> Flash:
 def _was_already(queue: QueueGroup, do: str) -> bool:
     """Whether each partition was as asked before the change."""
     members = queue.queue.members(queue.group).values()
-    paused = ["paused" in one.also_blocked_by for one in members]
+    paused = [one.is_paused for one in members]
     return paused == [do == "pause"] * len(queue.group_keys)
