@@ -38,4 +38,6 @@ def advice(user: str, error: str) -> str:
         return f"User {user or 'default'} lacks the permission for this."
     if error.startswith("MISCONF"):
         return "The server's disk is full. Writes are refused until space is freed."
+    if "maxmemory" in error:  # redis-py drops the code OOM.
+        return "The server's memory is full. The page Queues shows what takes it."
     return ""

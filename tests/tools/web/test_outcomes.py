@@ -109,6 +109,7 @@ def test_a_refused_form_may_be_sent_again(reader, redis):
     finally:
         redis.config_set("maxmemory", 0)
 
+    assert "The server's memory is full" in refused.text
     assert (refused.note_colour, reader.send(form).note_colour) == (
         "alarm",
         "succeeded",
