@@ -39,6 +39,14 @@ def watch_events():
         )
 
 
+def stop_when_idle(name):
+    """Celery's prefork pool can hang, on Redis too, if SIGTERM comes as a task ends."""
+    node = f"{name}@{h.RUN}"
+    inspect = app.control.inspect([node], timeout=h.left())
+    h.wait(f"worker {name} to be idle", lambda: inspect.active() == {node: []})
+    h.stop(name)
+
+
 def main():
     # Queued before any worker runs; with Redis 0 is the highest.
     for priority in (
@@ -90,7 +98,7 @@ def main():
             <= set(h.marks("events"))
         ),
     )
-    h.stop("a")
+    stop_when_idle("a")
     h.check(
         "the revoked job did not run, the chord's body once",
         (h.marks("revoked"), h.marks("chord")),
@@ -114,7 +122,7 @@ def main():
     h.check("a killed worker's job", rescued.get(h.left()), "second worker")
     h.wait("the ranked jobs", lambda: len(h.marks("ranked")) >= 4)
     h.check("priorities", h.marks("ranked"), ["0", "3", "6", "9"])
-    h.stop("c")
+    stop_when_idle("c")
 
     for _ in range(3):
         add.delay(0, 0)
