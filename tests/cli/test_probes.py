@@ -83,7 +83,7 @@ def test_a_long_script_is_no_hang_but_a_blocked_loop_is(tmp_path):
     with ServerProcess.start(tmp_path, flag) as server, Wire(server.port) as wire:
         with Wire(server.port) as other:
             wire.send("EVAL", "while true do end", 0)
-            until(lambda: any("has run for" in line for line in server.lines))
+            until(lambda: server.logged("has run for"))
             assert not why_not("--live", server.url)
             other.call("SCRIPT", "KILL")
 

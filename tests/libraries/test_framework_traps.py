@@ -76,7 +76,7 @@ def test_a_former_primary_hands_out_no_job(database, tmp_path):
         until(lambda: b"blocked_clients:1" in late.call("INFO", "clients"))
         late.call("RPUSH", "jobs", "a")
         old.process.send_signal(signal.SIGSTOP)
-        until(lambda: any("ready on" in line for line in new.lines))
+        until(lambda: new.logged("ready on"))
         client = stack.enter_context(Wire(new.port))
         assert client.call("LPOP", "jobs") == b"a"
         client.call("RPUSH", "empty", "b")

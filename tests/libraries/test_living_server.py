@@ -152,7 +152,7 @@ def signal_under_load(
     producer.wait_for_more()
     servers.running[victim].process.send_signal(number)
     if victim == 0:
-        until(lambda: any("ready on" in line for line in servers.running[1].lines))
+        until(lambda: servers.running[1].logged("ready on"))
     producer.wait_for_more()
     added = producer.stop()
 

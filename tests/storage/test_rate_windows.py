@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.shards.nodes import Node, key_in
-from tests.storage.following.test_servers import CAUGHT_UP, call, logged
+from tests.storage.following.test_servers import CAUGHT_UP, call
 from tests.support import fork_server, quotas
 from tests.support.postgresql import query, store_flags
 from tests.support.server_process import ServerProcess
@@ -39,7 +39,7 @@ def test_a_standby_has_the_windows(database, tmp_path, end) -> None:
         until(lambda: call(primary, "SAVE") and query(database, CAUGHT_UP))
         quotas.work(primary.port, 2)
         end(primary)
-        until(lambda: logged(standby, "ready on"))
+        until(lambda: standby.logged("ready on"))
 
         assert quotas.work(standby.port) == [2, 2]
         standby.terminate()

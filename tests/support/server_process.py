@@ -122,6 +122,10 @@ class ServerProcess:
     def url(self) -> str:
         return f"redis://{HOST}:{self.port}"
 
+    def logged(self, *texts: str) -> int:
+        """Count the lines printed so far that contain all these texts."""
+        return sum(all(text in line for text in texts) for line in self.lines)
+
     def memory_bytes(self, field: str) -> int:
         """A size from the kernel's status of the process, such as VmData."""
         # A fork also has all that earlier tests made the fork server import.

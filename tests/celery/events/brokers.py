@@ -58,7 +58,7 @@ class Felixresp(Broker):
 
     def fail_over(self):
         super().fail_over()
-        until(lambda: any(" ready on " in line for line in self.primary.lines))
+        until(lambda: self.primary.logged(" ready on "))
 
     def is_drained(self):
         return self._group()["backlog"] == 0

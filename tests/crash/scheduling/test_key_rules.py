@@ -75,7 +75,7 @@ def test_a_failover(database, tmp_path):
         with Wire(primary.port) as wire:
             rules = fill_two(wire)
         primary.kill()
-        until(lambda: any("ready on" in line for line in standby.lines))
+        until(lambda: standby.logged("ready on"))
 
         check_all(standby.port, rules)
 

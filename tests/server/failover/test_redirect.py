@@ -156,7 +156,7 @@ def test_redis_cli_is_led_to_the_owner(start: Callable[..., Started]) -> None:
     owner, other = start(), start()
     assert cli(other.port, "SET", "a", "v") == "OK\n"
     owner.process.terminate()
-    until(lambda: any("ready on" in line for line in other.process.lines))
+    until(lambda: other.process.logged("ready on"))
     assert cli(other.port, "GET", "a") == "v\n"
 
     start(owner.port)  # it stands by now

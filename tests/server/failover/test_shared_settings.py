@@ -90,8 +90,8 @@ def test_what_was_set_is_there_on_the_next_owner(
     assert replies[:5] == ["OK", "OK", "OK", 1, "OK"]
 
     owner.process.send_signal(number)
-    # After SIGTERM the owner goes on answering until its standby is up to date.
-    until(lambda: any("ready on" in line for line in other.lines))
+    # After SIGTERM the primary goes on answering until its standby is up to date.
+    until(lambda: other.logged("ready on"))
 
     assert run(other, "PING", "ACL LIST", login="new") == [True, replies[-1]]
     assert run(other, "PING", login="worker pw") == [True]

@@ -206,7 +206,7 @@ def test_new_certificates_are_for_those_who_come_from_now_on(
         authority.issue("renewed")
         if how == "SIGHUP":
             server.process.send_signal(signal.SIGHUP)
-            until(lambda: any("was read again" in line for line in server.lines))
+            until(lambda: server.logged("was read again"))
         else:  # The name is the old one, the file is not.
             first.sendall(f"CONFIG SET tls-cert-file {identity[0]}\r\n".encode())
             assert first.recv(100) == b"+OK\r\n"
@@ -229,7 +229,7 @@ def test_certificates_that_do_not_work_are_not_taken(
             identity.key.write_bytes(worker.key.read_bytes())
             if how == "SIGHUP":
                 server.process.send_signal(signal.SIGHUP)
-                until(lambda: any("stay in force" in line for line in server.lines))
+                until(lambda: server.logged("stay in force"))
                 told = server.lines[-1]
             else:
                 client.sendall(f"CONFIG SET tls-key-file {identity[1]}\r\n".encode())

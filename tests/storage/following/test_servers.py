@@ -26,10 +26,6 @@ def call(server, *words):
     return until(attempt)
 
 
-def logged(server, words):
-    return any(words in line for line in server.lines)
-
-
 @pytest.mark.slow
 def test_a_standby_loads_again_by_itself_and_then_takes_over(database, tmp_path):
     flags = store_flags(database)
@@ -44,7 +40,7 @@ def test_a_standby_loads_again_by_itself_and_then_takes_over(database, tmp_path)
             call(primary, "SET", "key", "value")
             until(lambda: call(primary, "SAVE") and query(database, CAUGHT_UP))
             execute(database, "update felixresp.frame set data = data")
-            return any(logged(each, RELOADS) for each in (primary, standby))
+            return any(each.logged(RELOADS) for each in (primary, standby))
 
         until(disturb)
         call(standby, "CONFIG", "SET", "group-visibility-timeout-ms", 12345)

@@ -77,7 +77,7 @@ def test_a_checkpoint_replaces_deleted_segments(tmp_path):
         for path in tmp_path.glob("journal-*"):
             path.unlink()
 
-        until(lambda: any("was deleted or moved" in line for line in server.lines))
+        until(lambda: server.logged("was deleted or moved"))
         until(lambda: b"aof_current_size:0" in wire.call("INFO", "persistence"))
         wire.call("RPUSH", "jobs", "later")
         server.kill()
@@ -107,4 +107,4 @@ def test_a_deleted_database_is_reported_before_a_checkpoint_is_due(tmp_path):
         wire.call("SET", "job", "1")
         database_path(tmp_path).unlink()
 
-        until(lambda: any("was deleted or moved" in line for line in server.lines))
+        until(lambda: server.logged("was deleted or moved"))

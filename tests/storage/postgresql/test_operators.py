@@ -53,10 +53,6 @@ def stopped(pid: int) -> Iterator[None]:
         os.kill(pid, signal.SIGCONT)
 
 
-def logged(server: ServerProcess, words: str) -> int:
-    return sum(words in line for line in server.lines)
-
-
 def call(server: ServerProcess, *words: str) -> object:
     """Its reply on a new connection, or None."""
     try:
@@ -90,7 +86,7 @@ def test_a_commit_is_not_answered_until_the_standby_has_it(
                     waited = f"select {WAITING_COMMIT} and now() - query_start > '0.2s'"
                     until(lambda: query(primary.url, waited))
                     primary.set(STANDBYS, "")
-                    until(lambda: logged(server, "has no synchronous standby"))
+                    until(lambda: server.logged("has no synchronous standby"))
                 assert not client.has_reply()
             primary.set(STANDBYS, "second")
 
@@ -110,7 +106,7 @@ def test_writes_wait_while_a_setting_is_unsafe(start: Start, name: str) -> None:
             with pytest.raises(Refused, match="writes can be lost"):
                 client.call("ACL", "SETUSER", "ann")
             client.send("SET", "k", "v")
-            until(lambda: logged(server, f"has {name} off"))
+            until(lambda: server.logged(f"has {name} off"))
             assert not client.has_reply()
             postgres.set(name, "on")
 
@@ -153,7 +149,7 @@ def test_standbys_outlast_a_lack_of_connections(database: str, start: Start) -> 
     execute(database, f"alter role {name} connection limit 1")
 
     owner.kill()
-    until(lambda: any(logged(server, "TooManyConnections") for server in standbys))
+    until(lambda: any(server.logged("TooManyConnections") for server in standbys))
     execute(database, f"alter role {name} connection limit -1")
 
     until(lambda: all(call(server, "GET", "k") == b"v" for server in standbys))
@@ -242,7 +238,7 @@ def test_a_standby_that_cannot_read_the_format_says_so_and_never_takes_over(
     owner.kill()
 
     assert standby.process.wait(WAIT_S) == 1
-    until(lambda: logged(standby, "format version 99 is unknown"))
+    until(lambda: standby.logged("format version 99 is unknown"))
     assert query(database, "select epoch from felixresp.partition") == epoch
 
 
@@ -267,7 +263,7 @@ def test_an_owner_that_is_cut_off_lets_its_idle_clients_go_and_returns_as_a_stan
         until(lambda: call(standby, "SET", "k", "new"))
         assert call(owner, "GET", "k") is None  # Disconnected, not answered.
         proxy.partitioned = False
-        until(lambda: logged(owner, "standing by"))
+        until(lambda: owner.logged("standing by"))
         assert call(owner, "GET", "k") == b"new"
 
 
@@ -288,7 +284,7 @@ def test_an_owner_that_cannot_commit_gives_up_its_lease(
         failing = True
 
         assert call(owner, "SET", "k", "new") is None
-        until(lambda: logged(standby, "ready on"))
+        until(lambda: standby.logged("ready on"))
         assert call(standby, "GET", "k") == b"old"
 
 

@@ -256,7 +256,7 @@ def test_half_empty_pages_are_packed_when_space_is_low(disk, jobs, size):
         wire.call("SAVE")
         disk.fill()
         wire.call("SAVE")
-        until(lambda: any("add data are refused" in line for line in server.lines))
+        until(lambda: server.logged("add data are refused"))
 
         enqueue(wire, 10)
 

@@ -100,7 +100,7 @@ def test_a_failover_in_session_mode_loses_nothing(pooled, tmp_path) -> None:
         assert call(first, "SAVE") == b"OK"
         assert call(second, "RPUSH", "jobs", "relayed") == 2
         with stopped(first.pid):
-            until(lambda: any("ready on" in line for line in second.lines))
+            until(lambda: second.logged("ready on"))
             assert call(second, "RPUSH", "jobs", "later") == 3
         second.kill()
 

@@ -27,10 +27,6 @@ def server(login, tmp_path):
         yield server
 
 
-def logged(server, *words):
-    return sum(all(each in line for each in words) for line in server.lines)
-
-
 @pytest.mark.slow
 def test_checkpoints_that_fail_are_reported_until_the_file_is_right(login, server):
     with Redis(port=server.port) as client:
@@ -49,8 +45,8 @@ def test_checkpoints_that_fail_are_reported_until_the_file_is_right(login, serve
 
         login.write_password("new")
 
-        until(lambda: logged(server, "checkpoints succeed again"))
-        assert logged(server, "checkpoints fail", str(login.file)) == 1
+        until(lambda: server.logged("checkpoints succeed again"))
+        assert server.logged("checkpoints fail", str(login.file)) == 1
         assert client.info()["rdb_last_bgsave_status"] == "ok"
         assert fork_server.run("queues", "--url", server.url).returncode == 0
 
@@ -61,17 +57,17 @@ def test_an_outage_gets_its_real_cause_after_its_first(guarded, login, server):
     execute(login.admin_url, DISCONNECT_OTHERS)
 
     cause = "does not answer", "password authentication failed"
-    until(lambda: logged(server, *cause))
+    until(lambda: server.logged(*cause))
     guarded.stop("immediate")
     try:
-        until(lambda: logged(server, "does not answer", "ConnectionRefusedError"))
-        before = logged(server, *cause)
+        until(lambda: server.logged("does not answer", "ConnectionRefusedError"))
+        before = server.logged(*cause)
     finally:
         guarded.start()
-    until(lambda: logged(server, *cause) > before)
+    until(lambda: server.logged(*cause) > before)
     login.write_password("new")
 
-    until(lambda: logged(server, "PostgreSQL answers again"))
+    until(lambda: server.logged("PostgreSQL answers again"))
 
 
 def test_a_link_that_notices_late_does_not_hide_the_cause(caplog):
