@@ -14,7 +14,7 @@ from typing import Any
 from weakref import WeakSet
 
 from billiard.einfo import ExceptionInfo
-from celery.concurrency import prefork, solo, thread
+from celery.concurrency import gevent, prefork, solo, thread
 from celery.signals import worker_shutting_down
 from celery.worker import state
 
@@ -32,6 +32,8 @@ def patch_pool(sender: Any, **_: object) -> None:
 
     if pool.is_green or isinstance(pool, thread.TaskPool | solo.TaskPool):
         _report_escaped_errors(pool)
+    if isinstance(pool, gevent.TaskPool):
+        _stop_without_blocking_the_loop(pool)
 
     if hub is None:
         return
@@ -97,6 +99,23 @@ def _report_escaped_errors(pool: Any) -> None:
         return on_apply(partial(run, trace), *args, **kwargs)
 
     pool.on_apply = apply
+
+
+def _stop_without_blocking_the_loop(pool: Any) -> None:
+    """Make the gevent pool wait for its tasks only outside gevent's event loop.
+
+    Celery stops the pool in its handler of SIGQUIT, which usually runs in that loop.
+    Waiting there raises an error. If the signal has interrupted a timer's callback, the
+    error cancels that callback, and the worker may never wake up.
+    """
+    event_loop = import_module("gevent").get_hub()
+    on_stop = pool.on_stop
+
+    def stop() -> None:
+        if pool.getcurrent() is not event_loop:
+            on_stop()
+
+    pool.on_stop = stop
 
 
 def _keep_running_tasks(pool: Any) -> None:

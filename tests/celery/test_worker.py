@@ -71,6 +71,7 @@ def test_gevent_neither_keeps_a_task_that_exits_nor_acks_one_that_it_kills(shop)
 
     until(lambda: not shop.group()["claimed"])
     assert (shop.group()["backlog"], shop.dead_letters()) == (1, [letter])
+    assert "BlockingSwitchOutError" not in worker.log  # It can hang the shutdown.
 
 
 def test_without_a_choice_of_acks_the_worker_exits_and_takes_no_task(shop, tmp_path):
