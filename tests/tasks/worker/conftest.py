@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import os
 import subprocess
 import sys
@@ -23,6 +24,17 @@ also_preloaded = pytest.mark.parametrize(
 )
 
 
+def _with_checked_patches(code):
+    """Makes the code read each attribute before it sets it. A patch of a name that has
+    moved then raises AttributeError, instead of doing nothing."""
+    statements = []
+    for statement in ast.parse(code).body:
+        targets = statement.targets if isinstance(statement, ast.Assign) else []
+        statements += [one for one in targets if isinstance(one, ast.Attribute)]
+        statements.append(statement)
+    return "\n".join(map(ast.unparse, statements))
+
+
 class Command:
     """``felixresp worker`` in a directory, with its output in a file there."""
 
@@ -34,6 +46,7 @@ class Command:
         paths = filter(None, [str(ROOT), os.getenv("PYTHONPATH")])
         env = environment() | {"PYTHONPATH": os.pathsep.join(paths)}
         words = ["worker", *words, "--url", url]
+        before = _with_checked_patches(before)
         with self._log.open("w") as log, open(os.devnull) as nothing, chdir(directory):
             if fork:
                 stdio = nothing.fileno(), log.fileno(), log.fileno()

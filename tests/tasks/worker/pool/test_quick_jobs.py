@@ -15,8 +15,9 @@ def backlog(start, server, client):
 
     def backlog(names, check_s=0.01, long_s=1000):
         before = (
-            "import felixresp.tasks.worker.pool.quick_jobs as q\n"
-            f"q._QUICK_S = 1000; q._CHECK_S = {check_s}; q._LONG_S = {long_s}"
+            "from felixresp.tasks.worker.pool import quick_jobs, short_jobs\n"
+            f"quick_jobs._QUICK_S = 1000; quick_jobs._LONG_S = {long_s}\n"
+            f"short_jobs._CHECK_S = {check_s}"
         )
         start(app=f"{work.func.__module__}:app", before=before)
         app.url = server.url
