@@ -14,11 +14,13 @@ from typing import Any
 from weakref import WeakSet
 
 from billiard.einfo import ExceptionInfo
-from celery.concurrency import gevent, prefork, solo, thread
+from celery.concurrency import get_implementation, prefork, solo, thread
 from celery.signals import worker_shutting_down
 from celery.worker import state
 
 from felixresp.celery.kombu_check import check_prefork
+
+_COLD_SHUTDOWN_WAIT_S = 1.0  # The gevent pool's wait for its last acks.
 
 # Celery's consumer of each worker in this process.
 _consumers: WeakSet[Any] = WeakSet()
@@ -32,8 +34,8 @@ def patch_pool(sender: Any, **_: object) -> None:
 
     if pool.is_green or isinstance(pool, thread.TaskPool | solo.TaskPool):
         _report_escaped_errors(pool)
-    if isinstance(pool, gevent.TaskPool):
-        _stop_without_blocking_the_loop(pool)
+    if pool.is_green and isinstance(pool, get_implementation("gevent")):
+        _limit_cold_shutdown(pool)
 
     if hub is None:
         return
@@ -101,18 +103,23 @@ def _report_escaped_errors(pool: Any) -> None:
     pool.on_apply = apply
 
 
-def _stop_without_blocking_the_loop(pool: Any) -> None:
-    """Make the gevent pool wait for its tasks only outside gevent's event loop.
+def _limit_cold_shutdown(pool: Any) -> None:
+    """Keep the gevent pool from waiting for ever in Celery's handler of SIGQUIT.
 
-    Celery stops the pool in its handler of SIGQUIT, which usually runs in that loop.
-    Waiting there raises an error. If the signal has interrupted a timer's callback, the
-    error cancels that callback, and the worker may never wake up.
+    That handler runs in whichever greenlet the signal interrupts. The greenlet may be
+    a task's, or hold a lock that an ack needs, so the wait has a deadline. It may also
+    be gevent's event loop, which must not wait at all: that raises an error, which can
+    cancel the timer that would wake the worker.
     """
     event_loop = import_module("gevent").get_hub()
     on_stop = pool.on_stop
 
     def stop() -> None:
-        if pool.getcurrent() is not event_loop:
+        if pool.getcurrent() is event_loop:
+            return
+        if state.should_terminate:
+            pool._pool.join(_COLD_SHUTDOWN_WAIT_S)
+        else:
             on_stop()
 
     pool.on_stop = stop

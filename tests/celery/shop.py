@@ -11,7 +11,7 @@ from pathlib import Path
 from celery import Celery, Task
 from celery.exceptions import Reject
 from celery.worker.control import control_command
-from kombu import Queue
+from kombu import Message, Queue
 
 import felixresp.celery
 
@@ -80,6 +80,7 @@ def create(folder, settings):
 
     task(note)
     task(sum_up)
+    task(quit_at_ack)
     task(read, base=type("OwnBase", (Task,), {}))
     task(retry, bind=True)
     task(poll, bind=True)
@@ -99,6 +100,18 @@ def poll(self):
         return 1 / (self.request.retries - 2)
     except ZeroDivisionError:
         raise self.retry(countdown=0) from None
+
+
+def quit_at_ack():
+    """Makes the worker handle SIGQUIT just as it acknowledges this task."""
+    ack = Message.ack
+
+    def quit_and_ack(message, *args, **kwargs):
+        Message.ack = ack
+        signal.raise_signal(signal.SIGQUIT)
+        ack(message, *args, **kwargs)
+
+    Message.ack = quit_and_ack
 
 
 def sum_up(numbers):

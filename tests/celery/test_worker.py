@@ -74,6 +74,17 @@ def test_gevent_neither_keeps_a_task_that_exits_nor_acks_one_that_it_kills(shop)
     assert "BlockingSwitchOutError" not in worker.log  # It can hang the shutdown.
 
 
+def test_gevent_exits_if_sigquit_interrupts_an_ack_in_a_full_pool(shop):
+    shop.send("quit_at_ack")
+    shop.send("hold", "waits for the slot")
+
+    worker = shop.worker(*ALONE, "--pool=gevent")
+    worker.process.wait(WAIT_S)
+
+    until(lambda: not shop.group()["claimed"])
+    assert (shop.group()["backlog"], shop.dead_letters()) == (1, [])
+
+
 def test_without_a_choice_of_acks_the_worker_exits_and_takes_no_task(shop, tmp_path):
     shop.send("note", "kept")
 
