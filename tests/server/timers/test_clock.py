@@ -394,3 +394,21 @@ def test_a_stall_between_two_readings_does_not_shift_the_clocks(stalled: int) ->
     readings = count(stalled + 1)
 
     assert clock.now_ms() == clock.wall_ms()
+
+
+def test_a_stall_between_two_readings_is_no_jump(running: RunningServer) -> None:
+    """The deadlines in replies would be late by as much."""
+
+    def read_with_a_stall(server) -> int:
+        readings, start_ns = count(), time.time_ns()
+        clock = server.clock = SystemClock(lambda: start_ns, lambda: start_ns)
+        server.read_clocks()
+
+        def read_ns() -> int:
+            return start_ns + (90_000_000 if next(readings) else 0)
+
+        clock.ns = clock.wall_ns = read_ns
+        server.read_clocks()
+        return server.wall_ms - server.now_ms
+
+    assert running.look(read_with_a_stall) == 0
