@@ -33,7 +33,7 @@ _TOOLS = (
     *("jobs cancel", "jobs enqueue", "jobs list", "jobs run", "jobs show", "pause"),
     *("resume", "shards grow", "shards list", "worker"),
     *("cron list", "cron run", "find", "jobs dead-letter", "jobs summary", "tasks"),
-    *("jobs retry", "keys", "repair", "test", "workers"),
+    *("jobs retry", "keys", "repair", "reset-users", "test", "workers"),
 )
 _ROUTES = (
     *("", "live", "metrics", "sign-in", "workers", "cron", "tasks", "search?text=a"),

@@ -314,7 +314,10 @@ def pooled() -> None:
 
 @app.task(queue="parts")
 def report(token: SecretStr, at: datetime) -> None:
-    """Waits with the key "True", a `unique` value, a secret and a time with a zone."""
+    """Waits with the key "True", a `unique` value, a secret and a time with a zone.
+
+    Only the archive of 0.10.0 has its job, since later releases refuse a secret.
+    """
     note(f"report {token.get_secret_value()} {at.isoformat()}")
 
 
@@ -331,3 +334,21 @@ def refunded() -> None:
         job.step("refund", note, "refunded refunds")
         job.wait_for("go", bool, timeout=YEAR)
     job.step("ship", note, "refunded ships")
+
+
+@app.task
+def undone() -> None:
+    """Suspended after an undo that a later run reaches again, so it goes on."""
+    job = current_job()
+    try:
+        raise Declined(402)
+    except Declined:
+        job.step("refund", note, "undone refunds")
+        job.wait_for("go", bool, timeout=YEAR)
+    job.step("end", note, "undone ends")
+
+
+@app.task(queue="parts")
+def zoned(at: datetime) -> None:
+    """Waits with a time zone, and with a `unique` value for its task."""
+    note(f"zoned {at.tzinfo}")

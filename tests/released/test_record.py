@@ -71,6 +71,8 @@ def test_a_recorded_store_opens_whole(version, tmp_path):
     )
     assert "saved-rules delivers [b'3-0', b'4-0']" in expected_lines(store)
     assert "crowd delivers [b'2-0', b'3-0', b'4-0']" in expected_lines(store)
+    users = [line.split()[3] for line in expected_lines(store) if "ACL LIST" in line]
+    assert users == ["default", "later", "shop", "worker"]
     check_that_it_opens_whole(store, tmp_path, load(store, tmp_path, ""))
 
 

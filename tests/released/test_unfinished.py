@@ -40,7 +40,7 @@ BEGUN = {
     "0.8.0": ["limited waits in 1"],
     "0.9.0": ["hook 1 of bob"],
     "0.10.0": ["pooled pays"],
-    "0.11.0": ["refunded charges", "refunded refunds"],
+    "0.11.0": ["refunded charges", "refunded refunds", "undone refunds"],
 }
 FINISHED = {
     "0.4.0": ["approved by ann", "celery waited", "mail to bob", "total 30"],
@@ -55,16 +55,17 @@ FINISHED = {
     "0.7.0": ["order 2 ends"],
     "0.8.0": ["limited ends in 1", "label 7", "starter ends with label-7"],
     "0.9.0": ["hook 2 of bob", "hook 1 of ann", "hook 2 of ann"],
-    "0.10.0": ["aliased ends", "pooled ends", "report s3 2027-07-01T09:00:00+02:00"],
-    "0.11.0": ["refunded charges"],
+    "0.10.0": ["aliased ends", "pooled ends"],
+    "0.11.0": ["refunded charges", "undone ends", "zoned Europe/Berlin"],
 }
 SUSPENDED = (
     *("saga", "parallel", "parent", "joined"),
     *("patient", "again", "detour", "order", "starter", "aliased", "pooled"),
-    "refunded",
+    *("refunded", "undone"),
 )
 STATUSES = {
-    **dict.fromkeys((*SUSPENDED, "advised", "limited", "hook", "report"), "SUCCESSFUL"),
+    **dict.fromkeys((*SUSPENDED, "advised", "limited"), "SUCCESSFUL"),
+    **dict.fromkeys(("hook", "report", "zoned"), "SUCCESSFUL"),
     "hang": "CANCELLED",
     "code": "FAILED",
     "refunded": "FAILED",
@@ -120,6 +121,8 @@ def test_unfinished_jobs_finish_and_no_step_runs_twice(archive, tmp_path, monkey
     release = archive.parent.name
     begun, finished = up_to(release, BEGUN), up_to(release, FINISHED)
     ids = {} if release == "0.4.0" else json.loads((tmp_path / "ids").read_text())
+    if "report" in ids:
+        finished.append("report s3 2027-07-01T09:00:00+02:00")
     assert notes() == sorted(begun)
 
     with ServerProcess.start(tmp_path / "data") as server, ExitStack() as stack:

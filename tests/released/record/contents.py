@@ -30,6 +30,7 @@ def fill(wire: Wire, url: str) -> None:
     _strings(wire)
     _do(wire, "ACL SETUSER worker on >secret ~jobs +@consume group:jobs/lease")
     _do(wire, f"ACL SETUSER shop on >secret ~mail +xadd {_RULES_FOR_KEYS}")
+    _do(wire, "ACL SETUSER support on >secret ~* +@read")
     _endings(wire, "saved")
     _leases(wire, "saved")
     _once_and_history(wire, "saved")
@@ -51,6 +52,13 @@ def fill(wire: Wire, url: str) -> None:
     _shared_nodes(wire, "journaled")
     _key_rules(wire, "journaled")
     _change_single_key_rules(wire)
+
+
+def change_users(wire: Wire) -> None:
+    """Only the store has these: a new user, a new password, and a deletion."""
+    _do(wire, "ACL SETUSER later on >secret ~jobs +xadd")
+    _do(wire, "ACL SETUSER worker resetpass >changed")
+    _do(wire, "ACL DELUSER support")
 
 
 def fill_rates(wire: Wire) -> None:

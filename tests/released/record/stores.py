@@ -13,7 +13,13 @@ from pathlib import Path
 from unittest.mock import patch
 from uuid import uuid4
 
-from tests.released.record.contents import DECADE_MS, YEAR_MS, fill, fill_rates
+from tests.released.record.contents import (
+    DECADE_MS,
+    YEAR_MS,
+    change_users,
+    fill,
+    fill_rates,
+)
 from tests.released.record.directories import (
     SMALL_JOURNAL,
     new_directory,
@@ -115,6 +121,7 @@ def _filled(store: Path, directory: Path, url: str) -> Iterator[ServerProcess]:
             _dump_keys(wire, store.parent)
             if not url:
                 wire.call("ACL", "SAVE")
+            change_users(wire)
         yield server
 
 

@@ -17,8 +17,6 @@ from typing import Any
 from unittest.mock import patch
 from zoneinfo import ZoneInfo
 
-from pydantic import SecretStr
-
 from felixresp import __version__
 from felixresp.tasks import KeyStatus, outbox_sql
 from tests.cli.calls import Calls
@@ -59,6 +57,8 @@ def write_unfinished(archive: Path) -> None:
             until(
                 lambda: sorted((directory / "notes").read_text().splitlines()) == begun
             )
+            for name in "refunded", "undone":
+                assert wire.call("HEXISTS", _steps_key(jobs[name]), "undo:refund")
             assert jobs["hang"].cancel(any_state=True)
         with database:  # No worker is left to relay these rows.
             shop["mail"].using(connection=database).enqueue("bob")
@@ -92,15 +92,19 @@ def _enqueue(shop: dict[str, Any], directory: Path) -> dict[str, Any]:
     jobs["hook"] = shop["send_hook"]("ann", 2)
     shop["send_hook"]("bob", 1)
     at = datetime(2027, 7, 1, 9, tzinfo=ZoneInfo("Europe/Berlin"))
-    report = shop["report"].using(key="True", unique="product-42")
-    jobs["report"] = report.enqueue(SecretStr("s3"), at)
+    jobs["zoned"] = shop["zoned"].using(unique="product-42").enqueue(at)
     return jobs
+
+
+def _steps_key(job: Any) -> str:
+    return f"{{default}}:result:{job.id}:steps"
 
 
 def _wait_until_suspended(jobs: dict[str, Any], wire: Wire, url: str) -> None:
     """Waits until the workflows are suspended in their last waits."""
-    steps = [f"{{default}}:result:{jobs[name].id}:steps" for name in SUSPENDED]
-    until(lambda: all(wire.call("HEXISTS", key, "began:go") for key in steps))
+    steps = [_steps_key(jobs[name]) for name in SUSPENDED]
+    waits = "began:go", "awaited:go"
+    until(lambda: all(any(wire.call("HMGET", key, *waits)) for key in steps))
     listing = "jobs", "list", "default", "--state", "suspended", "--json"
     suspended = *SUSPENDED, "total", "approval", "limited"
     until(lambda: len(Calls(url).lines(*listing)) == len(suspended))
