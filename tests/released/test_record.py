@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.released.record.__main__ import parse
-from tests.released.record.public import is_public
+from tests.released.record.public import drop_internal_names, is_public
 from tests.released.record.stores import WRITERS
 from tests.released.test_data import (
     HERE,
@@ -127,6 +127,15 @@ def test_it_refuses(words, reason, version, tmp_path, capsys):
 def test_a_release_promises_no_internal_python_names(public, internal):
     assert is_public(public)
     assert not is_public(internal)
+
+
+def test_the_recorded_interface_loses_its_internal_names(tmp_path):
+    file = tmp_path / "interface.txt"
+    file.write_text("flag --port\npython tasks.App.find_task\n")
+
+    drop_internal_names(file)
+
+    assert file.read_text() == "flag --port\n"
 
 
 def test_every_kind_of_released_store_has_a_writer():

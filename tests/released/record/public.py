@@ -11,7 +11,7 @@ from tests.released.test_interface import RELEASED
 
 
 def drop_internal_names(file: Path) -> None:
-    released = {line for path in RELEASED for line in path.read_text().splitlines()}
+    released = set(RELEASED.read_text().splitlines())
     lines = file.read_text().splitlines()
     kept = [line for line in lines if line in released or is_public(line)]
     file.write_text("\n".join(kept) + "\n")
