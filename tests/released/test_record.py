@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -71,7 +72,7 @@ def test_a_recorded_store_opens_whole(version, tmp_path):
     )
     assert "saved-rules delivers [b'3-0', b'4-0']" in expected_lines(store)
     assert "crowd delivers [b'2-0', b'3-0', b'4-0']" in expected_lines(store)
-    users = [line.split()[3] for line in expected_lines(store) if "ACL LIST" in line]
+    users = re.findall(r"user (\w+) on", "\n".join(expected_lines(store)))
     assert users == ["default", "later", "shop", "worker"]
     check_that_it_opens_whole(store, tmp_path, load(store, tmp_path, ""))
 
