@@ -59,7 +59,6 @@ get_little(const unsigned char *from, int bytes)
 
 /* --- entry IDs: each is one int, ms << 64 | seq */
 
-#if PY_VERSION_HEX >= 0x030D0000
 #define AS_ID (Py_ASNATIVEBYTES_LITTLE_ENDIAN | Py_ASNATIVEBYTES_UNSIGNED_BUFFER | \
                Py_ASNATIVEBYTES_REJECT_NEGATIVE)
 
@@ -85,87 +84,6 @@ make_id(uint64_t ms, uint64_t seq)
     put_little(bytes + 8, ms, 8);
     return PyLong_FromUnsignedNativeBytes(bytes, ID_BYTES, Py_ASNATIVEBYTES_LITTLE_ENDIAN);
 }
-#else
-/* These versions have no public functions for large ints, so IDs are split and joined
- * by arithmetic. Most IDs share their ms with the previous one, so the first and last
- * ID of that ms are cached. */
-static uint64_t cached_ms;
-static PyObject *cached_first, *cached_last;
-
-/* Return operation(number, other). If `number` is NULL after an exception, so is the
- * result. */
-static PyObject *
-apply_op(binaryfunc operation, PyObject *number, uint64_t other)
-{
-    PyObject *operand = number ? PyLong_FromUnsignedLongLong(other) : NULL;
-    PyObject *result = operand ? operation(number, operand) : NULL;
-    Py_XDECREF(operand);
-    return result;
-}
-
-static int
-cache_ms(uint64_t ms)
-{
-    PyObject *high = PyLong_FromUnsignedLongLong(ms);
-    PyObject *first = apply_op(PyNumber_Lshift, high, 64);
-    PyObject *last = apply_op(PyNumber_Add, first, UINT64_MAX);
-    Py_XDECREF(high);
-    if (last == NULL) {
-        Py_XDECREF(first);
-        return -1;
-    }
-
-    Py_XDECREF(cached_first);
-    Py_XDECREF(cached_last);
-    cached_ms = ms, cached_first = first, cached_last = last;
-    return 0;
-}
-
-/* Whether low <= high. Both are ints, so this cannot fail. */
-static int
-less_or_equal(PyObject *low, PyObject *high)
-{
-    PyObject *answer = PyLong_Type.tp_richcompare(low, high, Py_LE);
-    int result = answer == Py_True;
-    Py_DECREF(answer);
-    return result;
-}
-
-static int
-read_id(PyObject *id, uint64_t *ms, uint64_t *seq)
-{
-    if (!PyLong_CheckExact(id)) {
-        PyErr_SetString(PyExc_TypeError, "an entry ID is an int");
-        return -1;
-    }
-
-    *ms = cached_ms;
-    *seq = PyLong_AsUnsignedLongLongMask(id);
-    if (cached_first != NULL && less_or_equal(id, cached_last) &&
-        less_or_equal(cached_first, id))
-        return 0;
-
-    PyObject *high = apply_op(PyNumber_Rshift, id, 64);
-    if (high == NULL)
-        return -1;
-    /* PyLong_AsUnsignedLong is much faster, so use it where a long has 64 bits. */
-    *ms = sizeof(long) == 8 ? PyLong_AsUnsignedLong(high) : PyLong_AsUnsignedLongLong(high);
-    Py_DECREF(high);
-    if (*ms == UINT64_MAX && PyErr_Occurred())
-        return -1;
-
-    /* An ID with seq 0 is often the only one of its ms, so it is not worth caching. */
-    return *seq ? cache_ms(*ms) : 0;
-}
-
-static PyObject *
-make_id(uint64_t ms, uint64_t seq)
-{
-    if ((cached_first == NULL || ms != cached_ms) && cache_ms(ms) < 0)
-        return NULL;
-    return apply_op(PyNumber_Add, cached_first, seq);
-}
-#endif
 
 static void
 put_big(unsigned char *to, uint64_t value)

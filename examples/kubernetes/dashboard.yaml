@@ -31,7 +31,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: dashboard
-          image: registry.example/felixresp:0.11.0
+          image: registry.example/felixresp:0.12.0
           # It has no password of its own. Behind an Ingress, add --public-url.
           # To autoscale with Prometheus, add --metrics-match for your queues.
           args: [web, "redis://felixresp:6379", "--listen=*"]

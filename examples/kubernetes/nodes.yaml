@@ -66,7 +66,7 @@ spec:
         - {name: tmp, emptyDir: {}}
       containers:
         - name: felixresp
-          image: registry.example/felixresp:0.11.0
+          image: registry.example/felixresp:0.12.0
           # The default number of routers follows the machine's cores, not the pod's.
           args: [--shards=8, --routers=1, --redirect-port=7000]
           env:

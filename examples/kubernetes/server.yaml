@@ -49,7 +49,7 @@ spec:
         - {name: tmp, emptyDir: {}}
       containers:
         - name: felixresp
-          image: registry.example/felixresp:0.11.0
+          image: registry.example/felixresp:0.12.0
           env:
             # The volume's root may hold lost+found.
             - {name: FELIX_DIR, value: /data/felixresp}

@@ -32,10 +32,10 @@ class SuppressStored(suppress):
 
 
 class _SocketTransport(selector_events._SelectorSocketTransport):  # type: ignore[name-defined,misc]
-    """A transport that breaks its reference cycles when it is closed.
+    """A transport that drops the traceback of the error that has closed it.
 
-    asyncio's keeps bound methods of itself. Once gc_tuning.py has frozen it, no garbage
-    collection would free that cycle.
+    That traceback refers back to the transport. Once gc_tuning.py has frozen it, no
+    garbage collection would free that cycle.
     """
 
     def _call_connection_lost(self, exc: BaseException | None) -> None:
@@ -45,7 +45,6 @@ class _SocketTransport(selector_events._SelectorSocketTransport):  # type: ignor
         try:
             super()._call_connection_lost(exc)
         finally:
-            self._read_ready_cb = self._write_ready = None
             if exc is not None:
                 # A StreamReader keeps the error, and raises it in the task that wakes
                 # up next. The new traceback refers to the reader, so drop that too.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
@@ -11,7 +11,7 @@ from felixresp.system.extras import install_hint
 
 try:
     import sentry_sdk
-    from sentry_sdk.integrations import logging
+    from sentry_sdk.integrations.logging import ignore_logger_for_events
     from sentry_sdk.scope import use_isolation_scope, use_scope
 except ModuleNotFoundError as error:
     _MSG = f"this needs the Sentry SDK: {install_hint('sentry')}"
@@ -47,10 +47,9 @@ def instrument(app: App, *, every_attempt: bool = False) -> None:
         instrument(app, every_attempt=True)
         ```
     """
-    # From version 3 of the SDK on, ignore_logger no longer suppresses events.
-    ignore = getattr(logging, "ignore_logger_for_events", logging.ignore_logger)
+    # Otherwise the log line of a dead letter would be a second event.
     for name in "felixresp.tasks", *app.other_loggers:
-        ignore(name)  # Otherwise the log line of a dead letter would be a second event.
+        ignore_logger_for_events(name)
 
     @contextmanager
     def isolate(message: Message) -> Iterator[None]:
@@ -113,23 +112,16 @@ def _name_after_task(
 class _JobScope(sentry_sdk.Scope):
     """A scope that keeps its name when an integration starts a span.
 
-    From version 3 of the SDK on, each span without a parent renames the scope, even
-    that of a query or a request, and even with tracing off.
+    In the SDK, each span without a parent renames the scope, even that of a query or a
+    request, and even with tracing off.
     """
 
     __slots__ = ()
 
     def start_span(self, *args: Any, **kwargs: Any) -> Any:
-        return self._start(super().start_span, args, kwargs)
-
-    def start_streamed_span(self, *args: Any, **kwargs: Any) -> Any:
-        """Start a span in version 2 with ``trace_lifecycle="stream"``."""
-        return self._start(super().start_streamed_span, args, kwargs)  # type: ignore[misc]
-
-    def _start(self, start: Callable[..., Any], args: Any, kwargs: Any) -> Any:
         attributes = args[1] if len(args) > 1 else kwargs.get("attributes")
         name = self._transaction, dict(self._transaction_info)
-        span = start(*args, **kwargs)
+        span = super().start_span(*args, **kwargs)
         if (attributes or {}).get("sentry.origin", "manual") != "manual":
             self._transaction, self._transaction_info = name
         return span

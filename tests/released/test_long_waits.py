@@ -1,4 +1,4 @@
-"""The names and steps that the last release has stored last as long as their jobs."""
+"""The names and steps that 0.10.0 has stored last as long as their jobs."""
 
 from __future__ import annotations
 
@@ -12,17 +12,18 @@ from felixresp.tasks import App
 from felixresp.tasks.testing import InlineWorker
 from tests.cli.calls import Calls
 from tests.released import waiting_shop
-from tests.released.test_upgrade import last  # noqa: F401
+from tests.released.test_upgrade import RELEASE_0_10, wrapper_for
 from tests.support.server_process import START_TIMEOUT_S, ServerProcess
 
 DAY_MS = 86_400_000
 
 
 @pytest.mark.slow
-def test_no_step_repeats_after_40_days(tmp_path, last):  # noqa: F811
+def test_no_step_repeats_after_40_days(tmp_path):
+    release = wrapper_for(RELEASE_0_10, tmp_path)
     data, notes = tmp_path / "data", tmp_path / "notes"
-    with ServerProcess.start(data, wrapper=last) as old:
-        program = *last, sys.executable, waiting_shop.__file__, old.url, notes
+    with ServerProcess.start(data, wrapper=release) as old:
+        program = *release, sys.executable, waiting_shop.__file__, old.url, notes
         printed = subprocess.check_output(program, text=True, timeout=START_TIMEOUT_S)
 
     with (

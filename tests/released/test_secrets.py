@@ -7,10 +7,9 @@ import sys
 
 import pytest
 
-from tests.released.test_upgrade import wrapper_for
+from tests.released.test_upgrade import RELEASE_0_10, wrapper_for
 from tests.support.server_process import ServerProcess
 
-RELEASE = "c772d9fefff04eafbeff37c060c6788432527c5b"  # The last that enqueues secrets.
 PROGRAM = """
 import sys
 from threading import Event
@@ -54,7 +53,7 @@ else:
 
 @pytest.mark.slow
 def test_a_stored_workflow_passes_its_secret_to_its_children(tmp_path):
-    release = wrapper_for(RELEASE, tmp_path)
+    release = wrapper_for(RELEASE_0_10, tmp_path)
 
     with ServerProcess.start(tmp_path / "data") as server:
         program = sys.executable, "-c", PROGRAM, server.url

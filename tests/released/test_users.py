@@ -24,32 +24,23 @@ def start(tmp_path, release, *flags):
     return ServerProcess.start(tmp_path / "data", *flags, wrapper=release)
 
 
+@pytest.mark.parametrize("store", ["local", "postgresql"])
 @pytest.mark.parametrize("begins_with_last", [True, False])
-def test_both_releases_read_the_users_in_postgresql(
-    tmp_path, database, last, begins_with_last
+def test_both_releases_read_the_stored_users(
+    tmp_path, last, store, begins_with_last, request
 ):
     (tmp_path / "users.acl").write_text(USERS)
+    flags = () if store == "local" else store_flags(request.getfixturevalue("database"))
     first, second = (last, ()) if begins_with_last else ((), last)
-    with start(tmp_path, first, *store_flags(database)) as server:
+    with start(tmp_path, first, *flags) as server:
         run(server, "old", *REVOKE)
         server.terminate()
 
     for release in (second, first):
-        with start(tmp_path, release, *store_flags(database)) as server:
+        with start(tmp_path, release, *flags) as server:
             assert accepted(server.port) == AFTER_REVOKING
             assert not any("unknown" in line for line in server.lines)
             server.terminate()
-
-
-def test_a_directory_is_rolled_back_with_its_users_as_an_acl_file(tmp_path, last):
-    (tmp_path / "users.acl").write_text(USERS)
-    with start(tmp_path, ()) as server:
-        lines = run(server, "old", "XADD mail * a 1", *REVOKE, "ACL LIST")
-
-    (tmp_path / "users.acl").write_bytes(b"\n".join(lines))
-    with start(tmp_path, last) as server:
-        assert accepted(server.port) == AFTER_REVOKING
-        assert run(server, "new", "XLEN mail") == 1
 
 
 def test_protected_mode_stays_off_through_a_rolling_upgrade(tmp_path, database, last):

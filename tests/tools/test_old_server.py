@@ -14,9 +14,7 @@ from redis import ResponseError
 
 import felixresp.celery
 from felixresp.cli import main
-from felixresp.client.errors import ReplyError
 from felixresp.tasks import App
-from felixresp.tools.queries.queues import ask_queues
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import WAIT_S
 from tests.support.wire import Wire
@@ -82,7 +80,6 @@ def test_a_tool_refuses_a_server_that_lacks_the_totals(command, port, capsys):
         ("LISTS", "queues --json"),
         ("REASONS", "jobs list mail --state retrying --text ann"),
         ("PAUSEKEY", "pause mail --key ann --yes"),
-        ("WITHSTATUS", "jobs enqueue mail send --yes"),
         ("any-paused", "queues --state paused"),
         ("KEYS", "keys mail"),
         ("XWORKERS", "workers"),
@@ -96,17 +93,6 @@ def test_a_tool_asks_once(word, command, port, tmp_path, capsys):
 
     assert SENTENCE in capsys.readouterr().err
     assert sent == [word]
-
-
-def test_one_shard_behind_an_old_router_does_not_pass_for_all(port):
-    with Wire(port) as wire:  # Without the new filter, such a router ranks the queues.
-        ranked = wire.call("XOVERVIEW", "LISTS", "BYQUEUE")
-    trips = ask_queues("STATE", "any-paused")
-    next(trips)
-    trips.send([ReplyError("ERR BYQUEUE needs all shards: send it to the plain port")])
-
-    with pytest.raises(ReplyError, match=SENTENCE):
-        trips.send([ranked])
 
 
 @pytest.mark.slow

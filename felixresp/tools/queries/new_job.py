@@ -9,9 +9,8 @@ from collections.abc import Sequence
 from itertools import chain
 from typing import NamedTuple
 
-from felixresp.client.errors import TOO_OLD, ReplyError
 from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition_keys
-from felixresp.client.round_trips import RoundTrips
+from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.engine.errors import BadDueTime
 from felixresp.engine.scheduling.admission import parse_due
 from felixresp.job_format import DUE_FIELD
@@ -125,11 +124,7 @@ def stream_for(name: bytes, keys: Sequence[bytes], fields: Fields) -> bytes:
 def add_job(key: bytes, fields: Fields) -> RoundTrips[Added | None]:
     """Return None if the stream no longer exists. Raises ReplyError."""
     words = chain.from_iterable(fields)
-    (reply,) = yield [("XJOB", "ADD", key, "WITHSTATUS", *words)]
-    if isinstance(reply, ReplyError):
-        # A server without the option takes it for a field that lacks its value.
-        lacks_option = "wrong number of arguments" in str(reply)
-        raise ReplyError(TOO_OLD) if lacks_option else reply
+    (reply,) = yield from ask(("XJOB", "ADD", key, "WITHSTATUS", *words))
     if reply is None:
         return None
     id_, status = as_bytes(reply)

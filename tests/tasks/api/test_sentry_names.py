@@ -41,7 +41,7 @@ def name_the_isolation_scope():
 
 
 def start_a_trace():
-    with getattr(sentry_sdk, "start_transaction", sentry_sdk.start_span)(name="own"):
+    with sentry_sdk.start_span(name="own"):
         query()
 
 

@@ -81,7 +81,6 @@ def test_every_state_has_jobs_and_no_other_server_is_touched(
     variables = {
         "FELIXRESP_URL": server.url,
         "FELIXRESP_PASSWORD": "secret",
-        "FELIXRESP_FAILED_STEPS": "invalid",
         "FELIX_PORT": str(server.port),
         "FELIX_REQUIREPASS": "secret",
         "DJANGO_SETTINGS_MODULE": "missing.settings",
