@@ -46,6 +46,7 @@ FIELDS = {
         advised-backoff first-wait overdue-run backlog-time late-ms failing-ms
         also-blocked-by keys-blocked-by lapsed has-suspects has-keys unseen paused-keys
         paused-jobs paused-waiting paused-retrying largest-paused trimmed-hour abandoned
+        beyond-maxlen
         group-count scheduled next-due cron-schedules retention held-by group id state
         due-field unique-field max-backlog first-wait overdue-run backlog-full
         recently-refused recently-expired recent-jobs scheduled

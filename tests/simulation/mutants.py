@@ -258,6 +258,10 @@ MUTANTS = (
             )
         ],
     ),
+    Mutant(
+        "MAXLEN ~ deletes unfinished jobs",
+        [Edit("streams/trimming.py", "length -= self.held_max", "pass")],
+    ),
     *[Mutant(bug, [Edit(*edit)], SCHEDULING) for bug, *edit in BUGS],
 )
 

@@ -26,7 +26,7 @@ from tests.support.wire import Wire
 
 BASELINE = Path(__file__).with_name("recorded.toml")
 MORE_MAX = 1.1  # times the recorded count
-SUBJECTS = ("streams", "lanes", "tasks", "types")
+SUBJECTS = ("streams", "lanes", "tasks", "trims", "types")
 _TOTAL = re.compile(r"^totals: (\d+)$", re.MULTILINE)
 
 
@@ -110,7 +110,7 @@ def compare(subjects: Sequence[str] = SUBJECTS) -> Iterator[str]:
     for name, count in measure(subjects).items():
         others = {peer: counts.get(name) for peer, counts in theirs.items()}
         beside = {"recorded": recorded.get(name)} | others
-        yield f"{name:<30}{count:>8}" + "".join(
+        yield f"{name:<36}{count:>8}" + "".join(
             f"  {what} {other:>7} {count / other:.2f}"
             for what, other in beside.items()
             if other

@@ -21,7 +21,8 @@ COUNT = 10
 PIPELINE = 16
 WARM_UP = 2  # rounds that are not counted: caches fill, dicts grow
 ROUNDS = 4
-_KEYS = 1000
+_KEYS = _GROUPS = 1000
+_HELD, _FILL = 100_000, 20
 _VALUE = b"x" * 100
 _ID = re.compile(rb"\r\n(\d+-\d+)\r\n")
 
@@ -66,6 +67,22 @@ class Steps:
         for key, field in (("unnamed", "kind"), ("named", "task")):
             self._send([packed("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")])
             self._repeat(partial(self._task, key, field))
+
+    def trims(self) -> None:
+        """``XADD MAXLEN ~`` while groups keep up, and while one of them holds entries.
+        A step fills several stream nodes, so it has its share of trims."""
+        for groups in (1, _GROUPS):
+            key = f"capped-{groups}"
+            for number in range(groups):
+                self._send([packed("XGROUP", "CREATE", key, number, "$", "MKSTREAM")])
+            self._repeat(partial(self._capped, key, groups, "finished", range(groups)))
+            self._repeat(partial(self._capped, key, groups, "held", range(1, groups)))
+
+            for _ in range(_HELD // (CLIENTS * _FILL)):
+                add = packed("XADD", key, "*", "field", _VALUE)
+                self._send([add * _FILL] * CLIENTS, each=_FILL)
+            label = f"{_HELD:,} held"
+            self._repeat(partial(self._capped, key, groups, label, range(1, groups)))
 
     def types(self) -> None:
         self._send([packed(*LOAD_SCRIPT)])
@@ -131,6 +148,13 @@ class Steps:
     def _pipelined(self) -> None:
         add = packed("XADD", "piped", "*", "field", _VALUE)
         self._send([add * PIPELINE] * CLIENTS, "XADD, pipelined", PIPELINE)
+
+    def _capped(self, key: str, groups: int, label: str, working: range) -> None:
+        for number in working:
+            self._send([packed("XGROUP", "SETID", key, number, "$")])
+        add = packed("XADD", key, "MAXLEN", "~", 1000, "*", "field", _VALUE)
+        name = f"XADD ~, {label}" + (f", {groups:,} groups" if groups > 1 else "")
+        self._send([add * PIPELINE] * CLIENTS, name, PIPELINE)
 
     def _types(self) -> None:
         """Pipelined. HSET, SADD and ZADD add a member to a growing collection."""

@@ -107,6 +107,9 @@ def paste(client: Redis, lines: list[str]) -> None:
         _, found, words = line.partition(" XGROUP CONFIG ")
         if found:
             client.execute_command("XGROUP", "CONFIG", *shlex.split(words))
+        _, found, words = line.partition(" XCFGSET ")
+        if found:
+            client.execute_command("XCFGSET", *shlex.split(words))
 
 
 @pytest.mark.parametrize("keys", [["new mail"], ["new mail:{0}", "new mail:{1}"]])
@@ -132,6 +135,24 @@ def test_the_advice_for_mode_redis_can_be_pasted(client, call, keys, groups) -> 
         after = call.json("explain", key, "g")
         assert advised.items() <= after["description"]["settings"].items()
         assert "advised_settings" not in after
+        assert after["stream"]["retention"] == "acked"
+
+
+@pytest.mark.parametrize(
+    ("retention", "advised"), [("AUTO", "acked"), ("ACKED", None), ("QUEUE", None)]
+)
+def test_the_advice_replaces_no_safe_retention(client, call, retention, advised):
+    client.xgroup_create("mail", "g", 0, mkstream=True)
+    client.execute_command("XGROUP CONFIG SET mail g mode redis")
+    client.execute_command("XCFGSET mail RETENTION", retention)
+    id_ = client.xadd("mail", {"to": "ann"})
+    client.xreadgroup("g", "a", {"mail": ">"})
+    client.xack("mail", "g", id_)
+
+    text = " ".join(call.lines("explain", "mail"))
+
+    assert ("XCFGSET mail RETENTION ACKED" in text) is bool(advised)
+    assert call.json("explain", "mail", "g")["advised_retention"] == advised
 
 
 @pytest.mark.parametrize("tool", [["queues"], ["explain", "mail"]])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 
 from tests.simulation.model import settles as model_settles
@@ -45,6 +46,25 @@ def trimmed(
     if length_max is None:
         ids = [id_ for id_ in ids if id_ < min_id]
     return [id_ for id_ in ids[:surplus] if policy or not _is_spared(model, id_)]
+
+
+def trimmed_while_waiting(model: Model, length_max: int, held_max: int) -> list[int]:
+    """The most that ``MAXLEN ~`` removes if it waits for groups in mode lease."""
+    beyond_bound = trimmed(model, length_max + held_max, 0, b"")
+    oldest = min(unfinished(model), default=math.inf)
+    surplus = trimmed(model, length_max, 0, b"")
+    return [id_ for id_ in surplus if id_ < oldest or id_ in beyond_bound]
+
+
+def unfinished(model: Model) -> list[int]:
+    """The jobs that a group in mode lease has yet to finish. A dead letter is kept
+    anyway, also once it is redriven."""
+    groups = [group for group in model.groups.values() if group.leases]
+    return [
+        id_
+        for id_ in model.entries
+        if not _is_spared(model, id_) and any(_needs(one, id_) for one in groups)
+    ]
 
 
 def _is_spared(model: Model, id_: int) -> bool:

@@ -115,6 +115,26 @@ class DeletionRules(SettleRules):
         require(Promise.SAME_STREAM, due <= gone, due - gone)
         self.model.delete(gone)
 
+    @rule(length=st.integers(1, 6), held_max=st.integers(1, 12), is_xadd=st.booleans())
+    def trim_that_waits(self, length: int, held_max: int, is_xadd: bool) -> None:
+        """``MAXLEN ~`` with a large threshold, here with small numbers."""
+        wanted = model_deletions.trimmed_while_waiting(self.model, length, held_max)
+        trimming = Trimming(Trim(length, 0, True, 0, held_max), b"")
+        apply = trimming.apply_xadd if is_xadd else trimming.apply_xtrim
+
+        self.run(lambda: apply(self._context(), self.stream))
+
+        left = self.run(lambda: references.present(self.stream, [*self.model.entries]))
+        gone = self.model.entries.keys() - set(left)
+        require(Promise.NEEDED_KEPT, gone <= set(wanted), gone)
+        self.model.delete(gone)
+
+        # Beyond the bound, only a part of a stream node may stay.
+        if not is_xadd:
+            beyond = model_deletions.trimmed(self.model, length + held_max, 0, b"")
+            node_max = max((node.count for node in self.stream.nodes), default=0)
+            require(Promise.SAME_STREAM, len(beyond) <= node_max, beyond)
+
     def _ack_and_delete(
         self, name: bytes, marks: Sequence[Mark], policy: bytes
     ) -> None:

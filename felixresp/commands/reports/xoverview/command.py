@@ -430,7 +430,7 @@ class _Overview:
             age_ms(row.oldest_ms, self._now_ms), row.routine_retries,
             long_delay(row.first_wait_ms, row.overdue_run_ms), row.paused_keys,
             row.is_full or row.trimmed_hour + row.recently_refused > 0,
-            row.paused_groups, row.recently_expired, row.recent_jobs,
+            row.paused_groups, row.recently_expired, row.recent_jobs, row.beyond_maxlen,
         )  # fmt: skip
 
         if options.figures:

@@ -80,6 +80,7 @@ def group_row(ctx: Context, status: GroupStatus, now_ms: int) -> Iterator[_Pair]
     yield from _paused_keys(status.paused_keys)
     yield b"trimmed-hour", status.trimmed_hour
     yield b"abandoned", status.abandoned
+    yield b"beyond-maxlen", status.beyond_maxlen
 
 
 def _delays(status: GroupStatus, now_ms: int) -> Iterator[_Pair]:

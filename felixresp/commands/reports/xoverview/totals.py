@@ -23,6 +23,7 @@ class StreamRow:
     __slots__ = (
         "_has_refused",
         "added_rate",
+        "beyond_maxlen",
         "dead_letters",
         "finished_hour",
         "finished_rate",
@@ -65,7 +66,7 @@ class StreamRow:
         # groups with a failing-ms of 0.
         self.routine_retries = 0
         self.paused_groups = self.paused_keys = self.paused_jobs = 0
-        self.trimmed_hour = self.unexpected_wait_ms = 0
+        self.trimmed_hour = self.beyond_maxlen = self.unexpected_wait_ms = 0
 
         self.is_at_limit = _is_full_outside_groups(stream)
         self.is_full_of_paused_jobs = False
@@ -121,6 +122,7 @@ class StreamRow:
         self.is_full_of_paused_jobs |= status.is_full_of_paused_jobs
         # A trim deletes the same jobs for every group.
         self.trimmed_hour = max(self.trimmed_hour, status.trimmed_hour)
+        self.beyond_maxlen = max(self.beyond_maxlen, status.beyond_maxlen)
         if status.group.settings.group_max_age_ms or status.group.activity.expired:
             self._add_expiries(status)
 
@@ -201,8 +203,8 @@ def _has_just_refused(stream: Stream, now_ms: int) -> bool:
     return limit == stream.settings.max_backlog and now_ms < refused_ms + MINUTE_MS
 
 
-def _group_order(status: GroupStatus) -> tuple[int, int, bytes]:
-    return status.state, -status.waiting, status.group.name
+def _group_order(status: GroupStatus) -> tuple[int, int, int, bytes]:
+    return status.state, -status.beyond_maxlen, -status.waiting, status.group.name
 
 
 class Sums:

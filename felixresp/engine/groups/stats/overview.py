@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.consumers.handouts import Consumer
     from felixresp.engine.groups.dlq.dead_letter_rate import DeadLetterRate
     from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.holding import count_held
 
 
 class State(IntEnum):
@@ -214,6 +215,10 @@ class GroupStatus:
     @property
     def trimmed_hour(self) -> int:
         return trimmed_in_last_hour(self.group, self._now_ms)
+
+    @property
+    def beyond_maxlen(self) -> int:
+        return count_held(self.group)
 
     @property
     def recently_expired(self) -> int:

@@ -47,7 +47,7 @@ async def read_panels(visit: Visit, queue: QueueView, skip: int) -> Mapping[str,
 
     if queue.described:
         panels["settings"] = setting_rows(queue.described, with_retries=True)
-        panels["lease_advice"] = advise_leases(queue.described, queue.now)
+        panels["lease_advice"] = advise_leases(stream, queue.described, queue.now)
         with suppress(ReplyError):
             panels["workers"] = await run(_workers(queue, skip, visit.name("worker")))
         with suppress(ReplyError):
