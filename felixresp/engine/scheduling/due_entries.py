@@ -25,7 +25,7 @@ from felixresp.engine.streams import unique
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import outbox_ms
-from felixresp.job_format import OUTBOX_MS
+from felixresp.job_format import OUTBOX_MS, is_task_stream
 
 if TYPE_CHECKING:
     from felixresp.engine.keys.keyspace import Keyspace
@@ -81,8 +81,15 @@ def _set_back_threshold(wall_ms: int) -> int:
 
 
 def _counts_as_age(stream: Stream, late_ms: int) -> bool:
-    """Whether an entry that is appended so late must state that, for max-age-ms."""
-    return late_ms >= _OVERDUE_MS and stream.has_max_age()
+    """Whether an entry that is appended so late must state that, for max-age-ms.
+
+    Only task workers expect that field, so other streams' entries stay as written.
+    """
+    return (
+        late_ms >= _OVERDUE_MS
+        and is_task_stream(stream.settings.unique_field)
+        and stream.has_max_age()
+    )
 
 
 def _aged(fields: list[bytes], late_ms: int) -> list[bytes]:

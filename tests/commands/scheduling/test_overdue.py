@@ -18,8 +18,8 @@ from .replies import values
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 NOON_MS = int(datetime(2030, 1, 1, 12, tzinfo=UTC).timestamp()) * 1000
 LIMIT_MS = 20 * MINUTE_MS
-LATER = f"XADD s * n later u a due +{HOUR_MS}"
-HOURLY = "XCRON SET s c '0 * * * *' STAMP at FIELDS n cron u a"
+LATER = f"XADD s * n later unique a due +{HOUR_MS}"
+HOURLY = "XCRON SET s c '0 * * * *' STAMP at FIELDS n cron unique a"
 both_kinds = pytest.mark.parametrize("job", [LATER, HOURLY], ids=["later", "cron"])
 
 
@@ -27,7 +27,7 @@ both_kinds = pytest.mark.parametrize("job", [LATER, HOURLY], ids=["later", "cron
 def _twenty_minutes_at_most(driver: Driver) -> None:
     driver.wall_ms = NOON_MS
     driver.script(f"XGROUP CONFIG SET s g max-age-ms {LIMIT_MS}")
-    driver.script("XCFGSET s UNIQUE-FIELD u")
+    driver.script("XCFGSET s UNIQUE-FIELD unique")
 
 
 def expired(driver: Driver) -> list[bool]:
@@ -68,7 +68,20 @@ def test_an_entry_on_time_or_without_a_limit_is_unchanged(
     driver.pass_time(HOUR_MS + overdue_ms)
 
     assert [words[::2] for words in fields(driver)] == [
-        ["n", "u", "due" if job == LATER else "at"]
+        ["n", "unique", "due" if job == LATER else "at"]
+    ]
+
+
+@both_kinds
+@pytest.mark.parametrize("unique_field", ["''", "order"])
+def test_only_a_tasks_entry_gains_a_field(
+    driver: Driver, job: str, unique_field: str
+) -> None:
+    driver.script(f"XCFGSET s UNIQUE-FIELD {unique_field}\n{job}")
+    driver.pass_time(HOUR_MS + 2 * LIMIT_MS)
+
+    assert [words[::2] for words in fields(driver)] == [
+        ["n", "unique", "due" if job == LATER else "at"]
     ]
 
 
@@ -128,7 +141,7 @@ def test_a_stale_entry_absorbs_no_fresh_one(
 ) -> None:
     driver.script(job)
     driver.pass_time(HOUR_MS + minutes * MINUTE_MS)
-    driver.script("XADD s * n fresh u a")
+    driver.script("XADD s * n fresh unique a")
 
     assert driver.show("XLEN s") == count
 
@@ -141,7 +154,7 @@ def test_nor_does_one_that_is_not_appended_yet(
 ) -> None:
     driver.script(LATER)
     driver.wall_ms += HOUR_MS + minutes * MINUTE_MS
-    driver.script("XADD s * n fresh u a")
+    driver.script("XADD s * n fresh unique a")
     driver.pass_time()
 
     assert expired(driver) == outcomes

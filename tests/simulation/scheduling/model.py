@@ -343,7 +343,8 @@ class Stream:
     def overdue(self, due_ms: int, last_due_ms: int, wall_ms: int) -> Fields:
         """The field that an entry gains if it is appended late."""
         has_max_age = any(group.limits.max_age_ms for group in self.groups.values())
-        is_late = has_max_age and wall_ms - due_ms >= 1000
+        is_of_tasks = self.unique_field == "unique"
+        is_late = is_of_tasks and has_max_age and wall_ms - due_ms >= 1000
         return {"outbox_ms": str(wall_ms - last_due_ms)} if is_late else {}
 
     def absorber(self, fields: Fields, wall_ms: int) -> int | None:

@@ -54,7 +54,7 @@ def _ids(ids: list[int]) -> list[str]:
 
 def configure_stream(world: World) -> None:
     model, choice = world.model, world.random.choice
-    field = choice(["", "u", "u"])
+    field = choice(["", "unique", "unique"])
     if field != model.unique_field:
         model.unique_field, model.unique = field, {}
     model.retention = choice(["limits", "acked", "queue"])
@@ -148,7 +148,7 @@ def _job(world: World) -> tuple[Fields, int]:
     choice, wall_ms = world.random.choice, world.node.wall_ms
     world.serial += 1
     fields = {"n": str(world.serial), "k": choice(KEYS), "p": choice(PRIORITIES)}
-    fields |= {"other": choice("xy"), "u": choice(["", "", "", "u1", "u2"])}
+    fields |= {"other": choice("xy"), "unique": choice(["", "", "", "u1", "u2"])}
     delay_ms = choice([0] * 10 + [-5, 1, 300, 300, 2000, 10**10])
     if delay_ms:
         relative = delay_ms > 0 and choice([True, False])
@@ -197,7 +197,7 @@ def set_cron(world: World) -> None:
         same(Promise.SAME_REPLY, world.call("XCRON", "DEL", KEY, name), 1)
         del cron[name]
         return
-    fields = {"cron": name, "k": "a", "u": world.random.choice(["", name])}
+    fields = {"cron": name, "k": "a", "unique": world.random.choice(["", name])}
     set_back = name in cron and cron[name].set_or_ran_ms - wall_ms > CLOCK_ERROR_MS
     if name not in cron or cron[name].period_s != period_s or set_back:
         cron[name] = Cron(period_s, next_run_ms(period_s, wall_ms), wall_ms, fields)
