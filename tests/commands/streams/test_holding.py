@@ -33,7 +33,7 @@ def finish(jobs, count):
 
 
 def first(jobs):
-    return int(jobs.show("XRANGE s - + COUNT 1")[0][0].partition("-")[0])
+    return jobs.keyspace.stream(0, b"s").first_id() >> 64
 
 
 def held(jobs):
