@@ -31,6 +31,10 @@ from felixresp.tools.queries.endpoint import Endpoint
 _ADD = {HASH: "HSET", LIST: "RPUSH", SET: "SADD", ZSET: "ZADD"}
 _LENGTH = {HASH: "HLEN", LIST: "LLEN", SET: "SCARD", ZSET: "ZCARD"}
 _NO_FIELD_EXPIRY = "without the expiry of its fields, which the target does not support"
+_NO_MEMBER_EXPIRY = (
+    "without the expiry of its members, which the target does not support: they stay"
+    " until a program removes them"
+)
 
 
 class CollectionCopy:
@@ -109,15 +113,17 @@ class CollectionCopy:
 
     def _pages(self, collection: Collection) -> Iterator[Page]:
         """Yield the source's pages as the target can hold them."""
-        is_reported = False
         for page in collection.pages():
-            if not page.field_expiries or self._target.has_field_expiry:
+            if not page.expiries:
                 yield page
-                continue
-            if not is_reported:
+            elif collection.kind == SET:  # The target is felixresp, which lacks that.
+                self._report.omit(collection.key, _NO_MEMBER_EXPIRY, is_incomplete=True)
+                yield Page(page.members, page.cursor)
+            elif self._target.has_field_expiry:
+                yield page
+            else:
                 self._report.omit(collection.key, _NO_FIELD_EXPIRY)
-                is_reported = True
-            yield Page(page.members, page.cursor)
+                yield Page(page.members, page.cursor)
 
     def _write_small(self, collections: Sequence[Collection]) -> None:
         """Write collections of one page, all in one pipeline."""
@@ -163,7 +169,7 @@ def _additions(collection: Collection, page: Page) -> Iterator[Request]:
     if page.members:
         yield _ADD[collection.kind], collection.key, *chain.from_iterable(page.members)
     by_time = defaultdict(list)
-    for name, expire_ms in page.field_expiries.items():
+    for name, expire_ms in page.expiries.items():
         by_time[expire_ms].append(name)
     for expire_ms, names in by_time.items():
         yield "HPEXPIREAT", collection.key, expire_ms, "FIELDS", len(names), *names

@@ -18,6 +18,7 @@ from felixresp.tools.queries.endpoint import Endpoint, is_deleted
 
 HASH, LIST, SET, ZSET = COLLECTIONS = b"hash", b"list", b"set", b"zset"
 _SCANS = {HASH: "HSCAN", SET: "SSCAN", ZSET: "ZSCAN"}
+_EXPIRY_READS = {HASH: ("HPEXPIRETIME", "FIELDS"), SET: ("SPEXPIRETIME", "MEMBERS")}
 _PREFIX = b"#"
 _MISSING = -2  # The expiry time of a key or field that does not exist.
 _SUM_MASK = 2**128 - 1
@@ -30,7 +31,8 @@ Member = tuple[bytes, ...]
 class Page:
     members: Sequence[Member]
     cursor: int  # Where the next page begins; 0 after the last.
-    field_expiries: Mapping[bytes, int] = field(default_factory=dict)
+    # When the fields of a hash or the members of a set expire, if they do.
+    expiries: Mapping[bytes, int] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -59,8 +61,7 @@ class Collection:
                 *_request(self.key, self.kind, page.cursor, count)
             )
             page = _page(self.kind, page.cursor, count, reply)
-            if self.kind == HASH and self.endpoint.has_field_expiry:
-                _read_field_expiries(self.endpoint, {self.key: page})
+            _read_expiries(self.endpoint, self.kind, {self.key: page})
             yield page
 
     def fingerprint(self) -> bytes:
@@ -82,7 +83,7 @@ class Content:
         self._kind = collection.kind
         expire_ms = compared_expiry_ms(collection.key, collection.expire_ms)
         self._persistent_sum = _hashed(collection.kind, expire_ms)
-        # For hash fields that expire: the sum of their hashes, their number and the
+        # For members that expire: the sum of their hashes, their number and the
         # latest expiry.
         self._expiring_sum = self._expiring_count = self._latest_ms = 0
 
@@ -95,7 +96,7 @@ class Content:
                 # Normalize the score: servers format numbers differently, and -0 must
                 # equal 0.
                 self._persistent_sum += _hashed(repr(float(member[0]) + 0.0), member[1])
-            elif expire_ms := page.field_expiries.get(member[0]):
+            elif expire_ms := page.expiries.get(member[0]):
                 self._expiring_sum += _hashed(expire_ms, *member)
                 self._expiring_count += 1
                 self._latest_ms = max(self._latest_ms, expire_ms)
@@ -113,7 +114,7 @@ def is_collection_fingerprint(fingerprint: bytes) -> bool:
 
 
 def is_as_noted(now: bytes, noted: bytes) -> bool:
-    """Whether a collection is unchanged, except for hash fields that have expired."""
+    """Whether a collection is unchanged, except for members that have expired."""
     if now == noted or not is_collection_fingerprint(noted):
         return now == noted
     persistent, _, count, latest_ms = now.split()
@@ -148,10 +149,17 @@ def read_collections(
             page = _page(types[key], 0, counts[key], reply)
             found[key] = Collection(endpoint, key, types[key], expire_ms, page)
 
-    hashes = {key: each.first for key, each in found.items() if each.kind == HASH}
-    if hashes and endpoint.has_field_expiry:
-        _read_field_expiries(endpoint, hashes)
+    for kind in _EXPIRY_READS:
+        pages = {key: each.first for key, each in found.items() if each.kind == kind}
+        _read_expiries(endpoint, kind, pages)
     return found
+
+
+def _has_member_expiry(endpoint: Endpoint, kind: bytes) -> bool:
+    """Whether single members of such a collection can expire on this server."""
+    if kind == SET:
+        return endpoint.has_set_member_expiry
+    return kind == HASH and endpoint.has_field_expiry
 
 
 def _request(key: bytes, kind: bytes, cursor: int, count: int) -> Request:
@@ -171,11 +179,17 @@ def _page(kind: bytes, cursor: int, count: int, reply: Any) -> Page:
     return Page(list(zip(*columns, strict=True)), following)
 
 
-def _read_field_expiries(endpoint: Endpoint, pages: Mapping[bytes, Page]) -> None:
-    """Add the expiries to pages of hashes, and remove the fields that are gone."""
+def _read_expiries(
+    endpoint: Endpoint, kind: bytes, pages: Mapping[bytes, Page]
+) -> None:
+    """Add the expiries to pages of hashes or sets, and remove what has expired."""
+    if not (pages and _has_member_expiry(endpoint, kind)):
+        return
+
+    command, keyword = _EXPIRY_READS[kind]
     names = {key: [m[0] for m in page.members] for key, page in pages.items()}
     requests: list[Request] = [
-        ("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)
+        (command, key, keyword, len(fields), *fields)
         for key, fields in names.items()
         if fields
     ]
@@ -184,7 +198,7 @@ def _read_field_expiries(endpoint: Endpoint, pages: Mapping[bytes, Page]) -> Non
     for key, times in zip(keys, checked(endpoint.ask_all(requests)), strict=True):
         page, expiries = pages[key], dict(zip(names[key], times, strict=True))
         page.members = [each for each in page.members if expiries[each[0]] != _MISSING]
-        page.field_expiries = {name: ms for name, ms in expiries.items() if ms > 0}
+        page.expiries = {name: ms for name, ms in expiries.items() if ms > 0}
 
 
 def _hashed(*parts: bytes | str | int) -> int:

@@ -49,7 +49,8 @@ _EPILOG = (
     "A URL is redis://USER@HOST:PORT/DATABASE, rediss://... or unix://PATH. Passwords"
     " can be given in {} and {}; otherwise you are prompted. Exits with status 1 if"
     " any key was skipped, and with 3 if the source may have more than was copied: it"
-    " may have taken writes, or it has other databases and its URL names none."
+    " may have taken writes, members of its sets expire, or it has other databases and"
+    " its URL names none."
 ).format(*_PASSWORDS)
 _DUMP_MAX_BYTES = 64 * 2**20  # A larger DUMP would stall the source.
 _ALL_KEYS = (b"*",)
@@ -188,7 +189,8 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
 
     # A copy within one server can never rule out writes, so its warning does not count.
     may_lack_writes = bool(writes_warning) and not source.shares_server_with(target)
-    return EXIT_INCOMPLETE if may_lack_writes or overlooks_databases else 0
+    is_incomplete = may_lack_writes or overlooks_databases or report.is_incomplete
+    return EXIT_INCOMPLETE if is_incomplete else 0
 
 
 def _patterns(texts: Sequence[str] | None) -> Sequence[bytes]:

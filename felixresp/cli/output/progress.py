@@ -17,6 +17,7 @@ _LINE_S, _TERMINAL_S = 10.0, 0.2  # Progress intervals for a log and a terminal.
 class Report:
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
+        self.is_incomplete = False  # An omission must show in the exit status.
         self._skipped: dict[str, list[bytes]] = {}
         self._skipped_counts: Counter[str] = Counter()
         self._omitted: dict[str, list[bytes]] = {}
@@ -58,9 +59,10 @@ class Report:
                 else:
                     self.skip(key, str(error))
 
-    def omit(self, key: bytes, what: str) -> None:
+    def omit(self, key: bytes, what: str, *, is_incomplete: bool = False) -> None:
         """Record that a key was copied without a part that cannot be copied."""
         _add_name(self._omitted, what, key)
+        self.is_incomplete |= is_incomplete
 
     def omitted(self) -> Iterator[str]:
         return _lines(self._omitted)
@@ -93,7 +95,7 @@ class Report:
 def _add_name(by_text: dict[str, list[bytes]], text: str, name: bytes) -> None:
     names = by_text.setdefault(text, [])
     # Keep one name more than is shown, to know when to print "and more".
-    if len(names) <= SHOWN_MAX:
+    if len(names) <= SHOWN_MAX and name not in names:
         names.append(name)
 
 

@@ -56,11 +56,12 @@ class Client:
 
     _ping: Request = "PING", FAIL_FAST
 
-    def __init__(self, url: str, variable: str = "") -> None:
+    def __init__(self, url: str, variable: str = "", password: str = "") -> None:
         """Connect to the server.
 
         ``variable`` names the environment variable that may hold the password. Only
-        a tool that has one prompts for a password.
+        a tool that has one prompts for a password. If the variable names a file,
+        ``password`` is that file's content.
         """
         try:
             self.url = ServerUrl.parse(url)
@@ -69,7 +70,8 @@ class Client:
 
         self.name = self.url.name
         self._variable = variable
-        self._password = self.url.password or os.environ.get(variable) or None
+        given = self.url.password or password or os.environ.get(variable)
+        self._password = given or None
         if url_password_ends_in_newline(url):
             _warn_of_newline("the URL")
         elif ends_in_newline(self._password or ""):

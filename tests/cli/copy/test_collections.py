@@ -102,6 +102,34 @@ def test_fields_keep_their_expiry_or_the_loss_is_named(kinds, pair, tmp_path):
             assert Raw(target)(*times) == ask(*times)
 
 
+@pytest.mark.parametrize("size", [3, 1200])
+def test_set_members_that_expire_are_named(size, pair, tmp_path, monkeypatch):
+    """The tests have no Redis 8.12. So a script answers for its SPEXPIRETIME, by which
+    the last member expires."""
+    source, target = pair(REDIS, FELIXRESP)
+    members = [b"m%d" % number for number in range(size)]
+    Raw(source)("SADD", "slots", *members)
+    Raw(source)("SADD", "lasting", "a", "b")
+    ask_all = Endpoint.ask_all
+
+    def as_script(request):
+        if request[0] != "SPEXPIRETIME":
+            return request
+        times = [FAR_MS if name == members[-1] else -1 for name in request[4:]]
+        return "EVAL_RO", f"return {{{','.join(map(str, times))}}}", 0
+
+    def ask_all_of_8_12(endpoint, requests):
+        is_source = endpoint.url.port == source.port
+        return ask_all(endpoint, map(as_script, requests) if is_source else requests)
+
+    monkeypatch.setattr(Endpoint, "ask_all", ask_all_of_8_12)
+    copy = Copier(tmp_path, source, target)
+    for _ in range(2):
+        copy()
+        assert (copy.status, describe(target)) == (3, describe(source))
+        assert "partly copied slots: without the expiry of its members" in copy.output
+
+
 def test_a_field_that_expired_in_the_target_is_no_foreign_change(pair, tmp_path):
     source, target = pair(NEW, FELIXRESP)
     copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
