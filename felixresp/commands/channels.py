@@ -27,6 +27,7 @@ from felixresp.protocol.reply import Push, Simple
 
 if TYPE_CHECKING:
     from felixresp.commands.context import Client
+    from felixresp.commands.users.user import User
 
 
 _NAME_BYTES = 300  # Approximate overhead of a subscription, besides its name.
@@ -45,16 +46,22 @@ class Kind(Enum):
 
 
 class Subscriptions:
-    """One client's subscriptions, oldest first."""
+    """One client's subscriptions, oldest first, each with the user who made it. The
+    client may have authenticated as another user since."""
 
     __slots__ = ("bytes", "names")
 
     def __init__(self) -> None:
-        self.names: dict[Kind, dict[bytes, None]] = {kind: {} for kind in Kind}
+        self.names: dict[Kind, dict[bytes, User]] = {kind: {} for kind in Kind}
         self.bytes = 0
 
     def count(self, kind: Kind) -> int:
         return len(self.names[kind])
+
+    def has_user(self, name: bytes) -> bool:
+        """Whether this user has made any of them."""
+        users = (user for names in self.names.values() for user in names.values())
+        return any(user.name == name for user in users)
 
 
 class Message(NamedTuple):
@@ -97,10 +104,11 @@ class Channels:
             client.subscriptions = Subscriptions()
             self.client_count += 1
         subscriptions = client.subscriptions
-        if name in subscriptions.names[kind]:
+        is_repeated = name in subscriptions.names[kind]
+        subscriptions.names[kind][name] = client.user
+        if is_repeated:
             return
 
-        subscriptions.names[kind][name] = None
         subscriptions.bytes += size_bytes(name)
         self._subscribers[kind].setdefault(name, {})[client.id] = None
 

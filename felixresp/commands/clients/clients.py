@@ -216,7 +216,7 @@ def _kill_filter(ctx: Context, option: bytes, value: bytes) -> Callable[[Client]
         case b"USER":
             if ctx.server.users.get(value) is None:
                 raise _no_such_user(value)
-            return lambda client: client.user.name == value
+            return lambda client: client.acts_for(value)
         case b"ADDR":
             return lambda client: client.address == value
         case b"LADDR":

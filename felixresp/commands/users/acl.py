@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from felixresp.commands.args import Args
-from felixresp.commands.context import Answer, Context, Outcome, disconnect
+from felixresp.commands.context import Answer, Client, Context, Outcome, disconnect
 from felixresp.commands.error_texts import (
     CommandError,
     bad_subcommand,
@@ -33,7 +35,7 @@ from felixresp.commands.users.rules import (
     UnmatchedParenthesis,
     joined,
 )
-from felixresp.commands.users.user import DEFAULT_USER
+from felixresp.commands.users.user import DEFAULT_USER, User
 from felixresp.commands.users.users import BadUsersFile, LoggedRefusal, is_user_name
 from felixresp.protocol.reply import OK, Map, Reply, Set
 from felixresp.redaction import ends_in_newline, newline_warning
@@ -68,8 +70,7 @@ def deluser(ctx: Context, args: Args) -> Answer:
     if DEFAULT_USER in names:
         raise CommandError(DEFAULT_USER_STAYS)
     removed = ctx.server.users.delete(names)
-    targets = [client for client in ctx.server.clients() if client.user in removed]
-    return Outcome(len(removed), disconnect(ctx, targets))
+    return Outcome(len(removed), disconnect(ctx, _revoked_clients(ctx, removed)))
 
 
 def dryrun(ctx: Context, args: Args) -> Reply:
@@ -144,12 +145,17 @@ def load(ctx: Context, _args: Args) -> Answer:
         listed = escaped(b", ".join(names)[:_LISTED_BYTES_MAX]).decode()
         ctx.keyspace.ledger.notices.append(f"ACL LOAD has added or changed {listed}")
 
-    targets = [
+    return Outcome(OK, disconnect(ctx, _revoked_clients(ctx, removed)))
+
+
+def _revoked_clients(ctx: Context, removed: Sequence[User]) -> list[Client]:
+    """Return the clients of the removed users, and those that lost a subscription."""
+    users = ctx.server.users
+    return [
         client
         for client in ctx.server.clients()
         if client.user in removed or users.has_forbidden_subscription(client)
     ]
-    return Outcome(OK, disconnect(ctx, targets))
 
 
 def log(ctx: Context, args: Args) -> Reply:
@@ -196,8 +202,7 @@ def setuser(ctx: Context, args: Args) -> Answer:
     targets = [
         client
         for client in ctx.server.clients()
-        if client.user.name == name
-        and ctx.server.users.has_forbidden_subscription(client)
+        if client.acts_for(name) and ctx.server.users.has_forbidden_subscription(client)
     ]
     return Outcome(OK, disconnect(ctx, targets)) if targets else OK
 

@@ -23,6 +23,7 @@ from felixresp.commands.users.acl_texts import (
     RULE_SYNTAX,
     RULE_UNKNOWN,
 )
+from felixresp.commands.users.missing import is_missing
 from felixresp.commands.users.rights import (
     GroupPattern,
     KeyPattern,
@@ -206,6 +207,8 @@ def _change_by_prefix(selector: Selector, rule: bytes, catalog: Catalog) -> None
             _refuse_space(rule)
             if rule[1:] not in selector.channels:
                 selector.channels[rule[1:]] = Glob(rule[1:])
+        case b"-" if is_missing(rule[1:].lower()):
+            pass
         case b"+" | b"-" if rule[1:2] == b"@":
             _change_category(selector, rule.lower(), catalog)
         case b"+" | b"-":

@@ -6,7 +6,7 @@ import hashlib
 import hmac
 from collections.abc import Sequence
 
-from felixresp.commands.channels import Kind, Subscriptions
+from felixresp.commands.channels import Kind
 from felixresp.commands.command import Command
 from felixresp.commands.users.rights import Refusal, Selector
 
@@ -91,15 +91,10 @@ class User:
     def may_read_any_key(self, command: bytes) -> bool:
         return any(selector.may_read_any_key(command) for selector in self.selectors)
 
-    def allows_subscriptions(self, subscriptions: Subscriptions) -> bool:
-        """Whether all these subscriptions are still allowed."""
-        return all(
-            any(
-                selector.covers_channel(name, is_pattern=kind is Kind.PATTERN)
-                for selector in self.selectors
-            )
-            for kind, names in subscriptions.names.items()
-            for name in names
+    def may_subscribe(self, kind: Kind, name: bytes) -> bool:
+        return any(
+            selector.covers_channel(name, is_pattern=kind is Kind.PATTERN)
+            for selector in self.selectors
         )
 
     def accepts(self, password: bytes) -> bool:

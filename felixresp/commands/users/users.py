@@ -10,12 +10,14 @@ truncated.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
+from felixresp.commands.channels import Kind
 from felixresp.commands.command import Command
 from felixresp.commands.context import Client
 from felixresp.commands.users.acl_texts import (
@@ -42,13 +44,16 @@ from felixresp.config import Settings
 
 _SPACES = b" \t\r\n"
 _DEFAULT_RULES = (b"on", b"nopass", b"~*", b"&*", b"+@all")
+_PASSWORD_SIGN = re.compile(rb"[<>]")
+# A selector, or a rule for one command or category. A name is all in one case.
+_NAMES_COMMANDS = re.compile(rb"\(.*\)|[+-]@?([a-z._|-]{1,40}|[A-Z._|-]{1,40})")
 _MERGE_WITHIN_MS = 60_000
 _NAME_BYTES_MAX = 1024
 
 
 class BadUsersFile(Exception):
-    """An invalid ACL file. ``text`` lists the errors as Redis does; ``log_text`` does
-    so without quoting any rule."""
+    """An invalid ACL file. ``text`` lists the errors as Redis does; ``log_text`` quotes
+    no rule that may be a password."""
 
     def __init__(self, text: bytes, log_text: bytes = b"") -> None:
         super().__init__(log_text or text)
@@ -110,11 +115,19 @@ class Users:
         return self.default if self.default.open else None
 
     def has_forbidden_subscription(self, client: Client) -> bool:
-        """Whether the client has a subscription that its user is no longer allowed."""
-        if client.subscriptions is None:
-            return False
-        user = self.effective_user(client)
-        return user is None or not user.allows_subscriptions(client.subscriptions)
+        """Whether the client has a subscription whose user is gone, or may no longer
+        use its channel."""
+        subscriptions = client.subscriptions
+        return subscriptions is not None and not all(
+            self._may_subscribe(user, kind, name)
+            for kind, names in subscriptions.names.items()
+            for name, user in names.items()
+        )
+
+    def _may_subscribe(self, user: User, kind: Kind, name: bytes) -> bool:
+        if user is self.guest:
+            user = self.initial_user()
+        return self._users.get(user.name) is user and user.may_subscribe(kind, name)
 
     def authenticate(self, name: bytes, password: bytes) -> User | None:
         user = self._users.get(name)
@@ -276,12 +289,12 @@ class Users:
                         bad_line_rule(file, number, error.text)
                     ) from None
 
-                # The unknown rule may be part of a password that contains a space. So
-                # the log never quotes it, and the reply does only if neither it nor the
-                # rule before it has a ">".
+                # The unknown rule may be part of a password that contains a space, or a
+                # password without its ">". The log quotes only what looks like a name.
                 text = log_text = unknown_rule_at(file, number, at + 1)
-                if b">" not in b"".join(rules[max(at - 1, 0) : at + 1]):
+                if not _PASSWORD_SIGN.search(b"".join(rules[max(at - 1, 0) : at + 1])):
                     text = unknown_rule(file, number, rule)
+                    log_text = text if _NAMES_COMMANDS.fullmatch(rule) else log_text
                 raise BadUsersFile(text, log_text) from None
 
     @property

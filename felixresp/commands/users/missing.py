@@ -1,0 +1,63 @@
+"""The commands and categories that Redis 8.12 or Valkey 9.1 has, and felixresp lacks.
+
+An ACL file from there may deny them by name. Nobody can run them here, so such a rule
+does nothing.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+_COMMANDS: Final = b"""
+    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen
+    armget armset arnext arop arring arscan arseek arset
+    geoadd geodist geohash geopos georadius georadius_ro georadiusbymember
+    georadiusbymember_ro geosearch geosearchstore
+    vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem
+    vsetattr vsim
+    saddex sexpire sexpireat sexpiretime spersist spexpire spexpireat spexpiretime spttl
+    sttl
+    bitrangeintarray bzmove delifeq pfdebug pfselftest zmove zmovemember
+    bless clusterscan commandlog himport hotkeys migrate psync replconf restore-asking
+    sync trimslots
+"""
+# The command before each list may exist here.
+_SUBCOMMANDS: Final = {
+    b"backup": b"abort cleanup help list seal status",
+    b"bless": b"clear get help scan set",
+    b"client": b"capa import-source",
+    b"cluster": b"""
+        addslots addslotsrange bumpepoch cancelslotmigrations count-failure-reports
+        delslots delslotsrange failover flushslot flushslots forget getslotmigrations
+        meet migrateslots migration myshardid replicate reset saveconfig
+        set-config-epoch setslot slot-stats syncslots
+    """,
+    b"commandlog": b"get help len reset",
+    b"himport": b"discard discardall help prepare set",
+    b"hotkeys": b"get help reset start stop",
+    b"module": b"load loadex unload",
+    b"script": b"show",
+}
+_CATEGORIES: Final = b"array bloom cms cuckoo json search tdigest timeseries topk"
+# The commands of the modules that Redis's image loads begin with these.
+_MODULE_PREFIXES: Final = tuple(
+    b"bf. cf. cms. ft. _ft. json. search. tdigest. timeseries. topk. ts.".split()
+)
+
+_NAMES: Final = frozenset(
+    (
+        *_COMMANDS.split(),
+        *(
+            b"%b|%b" % (command, name)
+            for command, names in _SUBCOMMANDS.items()
+            for name in names.split()
+        ),
+        *(b"@" + name for name in _CATEGORIES.split()),
+    )
+)
+
+
+def is_missing(name: bytes) -> bool:
+    """Whether this is such a name, in lower case: ``sync``, ``module|load`` or
+    ``@json``."""
+    return name in _NAMES or name.startswith(_MODULE_PREFIXES)
