@@ -77,6 +77,7 @@ def reopen_log() -> None:
 
 def announce(line: str) -> None:
     """Print the ready line on standard output, and to the log file if there is one."""
+    line += ". Ready to accept connections"  # Testcontainers waits for Redis's words.
     is_json = _Log.settings.log_format == "json"
     put(sys.stdout, _formatted(line, "info") if is_json else line)
     if _Log.file is not None:

@@ -1,0 +1,45 @@
+"""Variables that name a file with a secret, as Docker and Kubernetes mount one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from felixresp.config import InvalidSetting
+
+PASSWORD_FILE = "FELIX_REQUIREPASS_FILE"
+FILE_VARIABLES = PASSWORD_FILE, "FELIX_STORE_FILE"
+_LENGTH_MAX = 65_536
+
+
+def secret_in(environment: Mapping[str, str], file_variable: str) -> tuple[str, str]:
+    """Return the variable that gives the secret, with or without ``_FILE``, and the
+    secret. It is empty if neither has a value. Raises InvalidSetting."""
+    variable = file_variable.removesuffix("_FILE")
+    path, value = environment.get(file_variable), environment.get(variable, "")
+    if path and value:
+        msg = f"both {variable} and {file_variable} are set; unset one of them"
+        raise InvalidSetting(msg)
+    return (file_variable, _read(file_variable, path)) if path else (variable, value)
+
+
+def _read(variable: str, path: str) -> str:
+    """No error shows the path, which may be the secret itself by mistake."""
+    try:
+        with open(
+            path, encoding="utf-8-sig", errors="surrogateescape", newline=""
+        ) as f:
+            text = f.read(_LENGTH_MAX + 1)
+    except OSError as error:
+        msg = f"{variable}: {error.strerror}; name a file that this user can read"
+        raise InvalidSetting(msg) from None
+
+    secret = text.removesuffix("\n").removesuffix("\r")
+    if not secret:
+        msg = f"{variable}: its file is empty; write the secret into it"
+        raise InvalidSetting(msg)
+    if len(text) > _LENGTH_MAX or "\0" in secret:
+        msg = (
+            f"{variable}: its file is too large, or is not UTF-8; save only the secret"
+        )
+        raise InvalidSetting(msg)
+    return secret
