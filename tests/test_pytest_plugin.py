@@ -24,7 +24,9 @@ from tests.support.repository import ROOT
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, until
 
-EXAMPLE = local("".join(Page("guides/testing.md").blocks("python")), NO_SERVER)
+# No container runs here: cli/test_containers.py has the command of Testcontainers.
+_BLOCKS = Page("guides/testing.md").blocks("python")
+EXAMPLE = local("".join(b for b in _BLOCKS if "testcontainers" not in b), NO_SERVER)
 TWO_TESTS = """
 import os
 

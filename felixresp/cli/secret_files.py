@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from felixresp.config import InvalidSetting
+from felixresp.client.errors import FatalError
 
 PASSWORD_FILE = "FELIX_REQUIREPASS_FILE"
 FILE_VARIABLES = PASSWORD_FILE, "FELIX_STORE_FILE"
@@ -13,12 +13,12 @@ _LENGTH_MAX = 65_536
 
 def secret_in(environment: Mapping[str, str], file_variable: str) -> tuple[str, str]:
     """Return the variable that gives the secret, with or without ``_FILE``, and the
-    secret. It is empty if neither has a value. Raises InvalidSetting."""
+    secret. It is empty if neither has a value. Raises FatalError."""
     variable = file_variable.removesuffix("_FILE")
     path, value = environment.get(file_variable), environment.get(variable, "")
     if path and value:
         msg = f"both {variable} and {file_variable} are set; unset one of them"
-        raise InvalidSetting(msg)
+        raise FatalError(msg)
     return (file_variable, _read(file_variable, path)) if path else (variable, value)
 
 
@@ -31,15 +31,15 @@ def _read(variable: str, path: str) -> str:
             text = f.read(_LENGTH_MAX + 1)
     except OSError as error:
         msg = f"{variable}: {error.strerror}; name a file that this user can read"
-        raise InvalidSetting(msg) from None
+        raise FatalError(msg) from None
 
     secret = text.removesuffix("\n").removesuffix("\r")
     if not secret:
         msg = f"{variable}: its file is empty; write the secret into it"
-        raise InvalidSetting(msg)
+        raise FatalError(msg)
     if len(text) > _LENGTH_MAX or "\0" in secret:
         msg = (
             f"{variable}: its file is too large, or is not UTF-8; save only the secret"
         )
-        raise InvalidSetting(msg)
+        raise FatalError(msg)
     return secret

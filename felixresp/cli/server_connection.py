@@ -5,9 +5,7 @@ from __future__ import annotations
 import os
 
 from felixresp.cli.secret_files import PASSWORD_FILE, secret_in
-from felixresp.client.errors import FatalError
 from felixresp.client.url import own_url
-from felixresp.config import InvalidSetting
 from felixresp.tools.queries.connection import Client
 
 PASSWORD_VARIABLE = "FELIXRESP_PASSWORD"
@@ -19,9 +17,6 @@ def connect[C: Client](kind: type[C], url: str | None) -> C:
     if url or PASSWORD_VARIABLE in os.environ:
         return kind(url or own_url(os.environ), PASSWORD_VARIABLE)
 
-    try:
-        variable, password = secret_in(os.environ, PASSWORD_FILE)
-    except InvalidSetting as error:
-        raise FatalError(str(error)) from None
+    variable, password = secret_in(os.environ, PASSWORD_FILE)
     source = variable if password else PASSWORD_VARIABLE
     return kind(own_url(os.environ), source, password)

@@ -145,7 +145,8 @@ def test_both_forms_stop_the_start(secret, capfd, variable):
 def test_another_variable_for_a_password_file_stops_the_start(secret, capfd, variable):
     said = refusal(capfd, **{variable: secret(b"tulip")})
 
-    assert f"{variable} is no setting; rename it to FELIX_REQUIREPASS_FILE" in said
+    assert f"{variable} is no setting; use FELIX_REQUIREPASS_FILE" in said
+    assert "has no effect" not in said
 
 
 @pytest.mark.slow

@@ -32,6 +32,7 @@ from felixresp.commands.users.acl_texts import (
     unmatched_in_line,
 )
 from felixresp.commands.users.edits import after_load
+from felixresp.commands.users.missing import is_missing
 from felixresp.commands.users.rules import (
     Catalog,
     RuleError,
@@ -289,13 +290,7 @@ class Users:
                         bad_line_rule(file, number, error.text)
                     ) from None
 
-                # The unknown rule may be part of a password that contains a space, or a
-                # password without its ">". The log quotes only what looks like a name.
-                text = log_text = unknown_rule_at(file, number, at + 1)
-                if not _PASSWORD_SIGN.search(b"".join(rules[max(at - 1, 0) : at + 1])):
-                    text = unknown_rule(file, number, rule)
-                    log_text = text if _NAMES_COMMANDS.fullmatch(rule) else log_text
-                raise BadUsersFile(text, log_text) from None
+                raise _unknown_rule(file, number, rules, at) from None
 
     @property
     def _all_channels(self) -> bool:
@@ -317,6 +312,24 @@ class Users:
     def _apply_rules(self, user: User, rules: Iterable[bytes]) -> None:
         for rule in rules:
             change_user(user, rule, self.catalog, all_channels=self._all_channels)
+
+
+def _unknown_rule(
+    file: bytes, number: int, rules: Sequence[bytes], at: int
+) -> BadUsersFile:
+    """Name the rule, unless it may be a password.
+
+    It may be the second word of a password with a space. It may also be a password
+    without its ">", so the log quotes only what looks like a name.
+    """
+    rule = rules[at]
+    quoted = unknown_rule(file, number, rule)
+    unquoted = unknown_rule_at(file, number, at + 1)
+    if is_missing(rule[1:].lower()):
+        return BadUsersFile(quoted)
+    if _PASSWORD_SIGN.search(b"".join(rules[max(at - 1, 0) : at + 1])):
+        return BadUsersFile(unquoted)
+    return BadUsersFile(quoted, quoted if _NAMES_COMMANDS.fullmatch(rule) else unquoted)
 
 
 def _has_password_line(users: Mapping[bytes, User]) -> bool:

@@ -1,8 +1,8 @@
 """``MAXLEN ~`` without a policy or a retention waits for groups in mode lease.
 
 A group *holds* the stream nodes from its oldest unfinished job on. The trim removes
-such a node only if HELD_MAX entries beyond MAXLEN remain. Nothing here reads from disk:
-a group's cursor stays in memory when the group is evicted.
+such a node only if TRIM_HELD_MAX entries beyond MAXLEN remain. Nothing here reads from
+disk: a group's cursor stays in memory when the group is evicted.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim, has_auto_retention, spared_nodes
 
-HELD_MAX: Final = 100_000
 # A trim to fewer entries is meant to purge the stream, or to drop stale entries.
 WAITING_MAXLEN_MIN: Final = 1000
 
@@ -23,21 +22,16 @@ WAITING_MAXLEN_MIN: Final = 1000
 def wait_for_groups(stream: Stream, trim: Trim) -> None:
     """Tell the trim up to which ID the groups have finished, if it is one that waits.
     The stream remembers the slowest group."""
-    trim.finished_until = MAX_ID
-    if not (trim.held_max and has_auto_retention(stream, stream.ledger.settings)):
-        stream.trim_waits_for = None
-        return
+    length_max, group, node = trim.length_max or 0, None, None
+    if trim.held_max and has_auto_retention(stream, stream.ledger.settings):
+        node = _first_surplus_node(stream, length_max)
+    if node is not None:
+        # One group that holds the first node is enough, so the others are asked only
+        # once it has finished that node.
+        group = known_holder(stream, node) or _slowest_group(stream, node)
 
-    length_max = trim.length_max or 0
-    node = _first_surplus_node(stream, length_max)
-    if node is None:
-        return
-
-    # One group that holds the first node is enough, so the others are asked only once
-    # it has finished that node.
-    group = known_holder(stream, node) or _slowest_group(stream, node)
-    if group is None:
-        stream.trim_waits_for = None
+    if node is None or group is None:
+        stream.trim_waits_for, trim.finished_until = None, MAX_ID
     else:
         stream.trim_waits_for = group.name, length_max
         trim.finished_until = _finished_until(group, node)

@@ -6,7 +6,6 @@ from contextlib import closing
 
 import pytest
 
-from felixresp.engine.groups.holding import HELD_MAX
 from felixresp.engine.groups.stored.eviction import evict
 from tests.commands.groups.test_xoverview import overview
 from tests.commands.lanes.jobs import Jobs
@@ -98,6 +97,16 @@ def test_other_trims_do_not_wait(commands, was_held):
     assert (first(jobs), held(jobs)) == (1001, {})
 
 
+@pytest.mark.parametrize("trim", TRIMS)
+@pytest.mark.parametrize(("length_max", "is_held"), [(1500, True), (1_000_000, False)])
+def test_the_count_follows_a_higher_maxlen(trim, length_max, is_held):
+    jobs = backlog()
+
+    jobs.script(f"{trim}\n{trim.replace('1000', str(length_max))}")
+
+    assert held(jobs) == ({"g": jobs.show("XLEN s") - length_max} if is_held else {})
+
+
 def test_the_next_slowest_group_takes_over():
     jobs = backlog(finished=700)
     jobs.script(f"XGROUP CREATE s old 0\nXGROUP CREATE s older 0\n{ADD}")
@@ -158,7 +167,7 @@ def test_xtrim_removes_a_discarded_letter_while_it_waits():
 @pytest.mark.slow
 @pytest.mark.parametrize("trim", TRIMS)
 def test_beyond_the_bound_the_oldest_jobs_are_lost_and_logged(trim):
-    jobs = backlog(1000 + HELD_MAX + NODE - 3)
+    jobs = backlog(1000 + 100_000 + NODE - 3)
     jobs.script(f"{trim}\n{trim}")
     assert (first(jobs), counts(jobs)) == (1, {})
 

@@ -51,7 +51,7 @@ def test_every_command_and_category_of_redis_can_be_denied(kind, tmp_path):
         ("+@all -flushal", True),
         ("+@all -MODULE|LAOD", True),
         (">pw ~* -@dangerus", True),
-        ("on +sync", True),
+        ("on >pw +psync", True),
         ("on (~a -foo)", True),
         # BACKUP START exists here, so that denial must not be dropped.
         ("+@all -backup|start", True),

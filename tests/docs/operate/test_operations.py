@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from felixresp.cli.secret_files import FILE_VARIABLES
 from felixresp.config import VARIABLES
 from tests.docs.support.commands import parse
 from tests.docs.support.shell import Shell
@@ -121,7 +122,7 @@ def test_variables_for_containers_and_services_are_settings(file: str) -> None:
     named = set(re.findall(r"\bFELIX_[A-Z_]+", (ROOT / file).read_text()))
 
     assert named
-    assert named <= {*VARIABLES, "FELIX_CORE"}
+    assert named <= {*VARIABLES, *FILE_VARIABLES, "FELIX_CORE"}
 
 
 def test_what_to_watch_is_what_info_shows(shell: Shell) -> None:

@@ -14,6 +14,7 @@ import pytest
 from redis import AuthenticationError, Redis
 
 from felixresp.cli import flags
+from felixresp.cli.secret_files import FILE_VARIABLES
 from felixresp.config import VARIABLES
 from tests.docs.support.commands import paste, split
 from tests.docs.support.pages import Page
@@ -60,8 +61,8 @@ def test_felixresp_takes_the_variables():
     variables = dict(re.findall(r"(?m)^(FELIX_\w+)=(.*)", text))
 
     assert variables
-    assert variables.keys() <= set(VARIABLES)
-    assert flags.read([], variables)
+    assert variables.keys() <= {*VARIABLES, *FILE_VARIABLES}
+    assert flags.read([], {k: v for k, v in variables.items() if k in VARIABLES})
 
 
 def test_the_manifests_have_what_the_page_names():
@@ -121,8 +122,10 @@ def test_an_offline_backup_goes_back_in_time(tmp_path):
 @needs_shell
 def test_passwords_are_set_and_changed(tmp_path):
     heading, names = "Network access and authentication", {}
-    paste(*SECURITY.blocks("sh", "Keep the password in a file"), tmp_path)
-    password = (tmp_path / "password.txt").read_text()
+    (line,) = SECURITY.blocks("ini", "Keep the password in a file")
+    (tmp_path / "secret").write_text("SECRET\n")
+    variables = {line.partition("=")[0]: str(tmp_path / "secret")}
+    password = flags.read([], variables).requirepass
     sign_in = f"export REDISCLI_AUTH={password}\n"
     (generate,) = SECURITY.blocks("sh", heading)
     add, remove = SECURITY.blocks("sh", "Change another user's password")

@@ -32,6 +32,7 @@ def test_only_a_group_without_a_worker_may_be_destroyed(tools, has_worker):
     for text in tools.call("queues"), *details(tools):
         assert "pod-old" in text
         assert NOTE in text
+        assert "RETENTION ACKED" in text.partition("XGROUP DESTROY")[0]
         assert (DESTROY in text.replace("'", "")) is not has_worker
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.dlq.limit import blocks_at_limit, is_overfull
+from felixresp.engine.groups.holding import count_held
 from felixresp.engine.groups.lanes.reports import first_passed_over
 from felixresp.engine.groups.stats.abandoned import count_abandoned
 from felixresp.engine.groups.stats.first_wait import (
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.consumers.handouts import Consumer
     from felixresp.engine.groups.dlq.dead_letter_rate import DeadLetterRate
     from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.holding import count_held
 
 
 class State(IntEnum):
