@@ -59,7 +59,8 @@ def test_it_tells_when_it_is_ready_and_when_it_stops(
         ready = told(manager, "READY=1")
         server.terminate()
 
-        assert ready == ["READY=1", f"STATUS={server.lines[0]}"]
+        status = server.lines[0].removesuffix(". Ready to accept connections")
+        assert ready == ["READY=1", f"STATUS={status}"]
         assert "STATUS=storing the data" in told(manager, "STOPPING=1")
 
 
