@@ -94,5 +94,5 @@ def test_the_time_of_recovery_leaves_out_the_time_as_a_standby(
     owner.terminate()
 
     (line,) = until(lambda: [line for line in other.lines if "ready on" in line])
-    *_, took_s, _ = line.split()
+    *_, took_s = line.partition(" s. Ready")[0].split()
     assert float(took_s) <= time.monotonic() - stopped_s + 0.01  # It is rounded.
