@@ -33,12 +33,13 @@ def test_both_releases_read_the_stored_users(
     flags = () if store == "local" else store_flags(request.getfixturevalue("database"))
     first, second = (last, ()) if begins_with_last else ((), last)
     with start(tmp_path, first, *flags) as server:
-        run(server, "old", *REVOKE)
+        run(server, "old", "XADD mail * a 1", *REVOKE)
         server.terminate()
 
     for release in (second, first):
         with start(tmp_path, release, *flags) as server:
             assert accepted(server.port) == AFTER_REVOKING
+            assert run(server, "new", "XLEN mail") == 1
             assert not any("unknown" in line for line in server.lines)
             server.terminate()
 

@@ -59,8 +59,9 @@ def test_it_tells_when_it_is_ready_and_when_it_stops(
         ready = told(manager, "READY=1")
         server.terminate()
 
-        status = server.lines[0].removesuffix(". Ready to accept connections")
+        status, _, ending = server.lines[0].rpartition(". ")
         assert ready == ["READY=1", f"STATUS={status}"]
+        assert ending == "Ready to accept connections"
         assert "STATUS=storing the data" in told(manager, "STOPPING=1")
 
 

@@ -56,13 +56,16 @@ def jobs_in(directory, *more):
         return ask(server, "XLEN mail")
 
 
-def test_felixresp_takes_the_variables():
+def test_felixresp_takes_the_variables(tmp_path):
     text = "".join(page.text for page in PAGES)
     variables = dict(re.findall(r"(?m)^(FELIX_\w+)=(.*)", text))
 
     assert variables
     assert variables.keys() <= {*VARIABLES, *FILE_VARIABLES}
-    assert flags.read([], {k: v for k, v in variables.items() if k in VARIABLES})
+    for name in variables.keys() & FILE_VARIABLES:  # The file replaces the variable.
+        (tmp_path / name).write_text(variables.pop(name.removesuffix("_FILE")))
+        variables[name] = str(tmp_path / name)
+    assert flags.read([], variables)
 
 
 def test_the_manifests_have_what_the_page_names():
