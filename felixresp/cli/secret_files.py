@@ -8,12 +8,12 @@ from felixresp.client.errors import FatalError
 
 PASSWORD_FILE = "FELIX_REQUIREPASS_FILE"
 FILE_VARIABLES = PASSWORD_FILE, "FELIX_STORE_FILE"
-_LENGTH_MAX = 65_536
+_SECRET_LENGTH_MAX = 65_536
 
 
 def secret_in(environment: Mapping[str, str], file_variable: str) -> tuple[str, str]:
     """Return the variable that gives the secret, with or without ``_FILE``, and the
-    secret. It is empty if neither has a value. Raises FatalError."""
+    secret, which is empty if neither has a value. Raises FatalError."""
     variable = file_variable.removesuffix("_FILE")
     path, value = environment.get(file_variable), environment.get(variable, "")
     if path and value:
@@ -23,12 +23,15 @@ def secret_in(environment: Mapping[str, str], file_variable: str) -> tuple[str, 
 
 
 def _read(variable: str, path: str) -> str:
-    """No error shows the path, which may be the secret itself by mistake."""
+    """Return the file's text without its last line end.
+
+    No error shows the path, which may be the secret itself by mistake.
+    """
     try:
         with open(
             path, encoding="utf-8-sig", errors="surrogateescape", newline=""
-        ) as f:
-            text = f.read(_LENGTH_MAX + 1)
+        ) as file:
+            text = file.read(_SECRET_LENGTH_MAX + 1)
     except OSError as error:
         msg = f"{variable}: {error.strerror}; name a file that this user can read"
         raise FatalError(msg) from None
@@ -37,7 +40,7 @@ def _read(variable: str, path: str) -> str:
     if not secret:
         msg = f"{variable}: its file is empty; write the secret into it"
         raise FatalError(msg)
-    if len(text) > _LENGTH_MAX or "\0" in secret:
+    if len(text) > _SECRET_LENGTH_MAX or "\0" in secret:
         msg = (
             f"{variable}: its file is too large, or is not UTF-8; save only the secret"
         )

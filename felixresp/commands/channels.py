@@ -59,7 +59,7 @@ class Subscriptions:
         return len(self.names[kind])
 
     def has_user(self, name: bytes) -> bool:
-        """Whether this user has made any of them."""
+        """Whether the user with this name has made any of the subscriptions."""
         users = (user for names in self.names.values() for user in names.values())
         return any(user.name == name for user in users)
 

@@ -113,17 +113,15 @@ class CollectionCopy:
 
     def _pages(self, collection: Collection) -> Iterator[Page]:
         """Yield the source's pages as the target can hold them."""
+        # Only Redis has set members that expire, so then the target is felixresp.
+        is_set = collection.kind == SET
+        omission = _NO_MEMBER_EXPIRY if is_set else _NO_FIELD_EXPIRY
         for page in collection.pages():
-            if not page.expiries:
-                yield page
-            elif collection.kind == SET:  # The target is felixresp, which lacks that.
-                self._report.omit(collection.key, _NO_MEMBER_EXPIRY, is_incomplete=True)
+            if page.expiries and (is_set or not self._target.has_field_expiry):
+                self._report.omit(collection.key, omission, sets_status=is_set)
                 yield Page(page.members, page.cursor)
-            elif self._target.has_field_expiry:
-                yield page
             else:
-                self._report.omit(collection.key, _NO_FIELD_EXPIRY)
-                yield Page(page.members, page.cursor)
+                yield page
 
     def _write_small(self, collections: Sequence[Collection]) -> None:
         """Write collections of one page, all in one pipeline."""

@@ -189,7 +189,9 @@ def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
 
     # A copy within one server can never rule out writes, so its warning does not count.
     may_lack_writes = bool(writes_warning) and not source.shares_server_with(target)
-    is_incomplete = may_lack_writes or overlooks_databases or report.is_incomplete
+    is_incomplete = (
+        may_lack_writes or overlooks_databases or report.omission_sets_status
+    )
     return EXIT_INCOMPLETE if is_incomplete else 0
 
 

@@ -17,7 +17,7 @@ _LINE_S, _TERMINAL_S = 10.0, 0.2  # Progress intervals for a log and a terminal.
 class Report:
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
-        self.is_incomplete = False  # An omission must show in the exit status.
+        self.omission_sets_status = False  # The exit status must not be 0.
         self._skipped: dict[str, list[bytes]] = {}
         self._skipped_counts: Counter[str] = Counter()
         self._omitted: dict[str, list[bytes]] = {}
@@ -59,10 +59,10 @@ class Report:
                 else:
                     self.skip(key, str(error))
 
-    def omit(self, key: bytes, what: str, *, is_incomplete: bool = False) -> None:
+    def omit(self, key: bytes, what: str, *, sets_status: bool = False) -> None:
         """Record that a key was copied without a part that cannot be copied."""
         _add_name(self._omitted, what, key)
-        self.is_incomplete |= is_incomplete
+        self.omission_sets_status |= sets_status
 
     def omitted(self) -> Iterator[str]:
         return _lines(self._omitted)

@@ -149,13 +149,8 @@ def load(ctx: Context, _args: Args) -> Answer:
 
 
 def _revoked_clients(ctx: Context, removed: Sequence[User]) -> list[Client]:
-    """Return the clients of the removed users, and those that lost a subscription."""
-    users = ctx.server.users
-    return [
-        client
-        for client in ctx.server.clients()
-        if client.user in removed or users.has_forbidden_subscription(client)
-    ]
+    is_revoked = ctx.server.users.is_revoked
+    return [client for client in ctx.server.clients() if is_revoked(client, removed)]
 
 
 def log(ctx: Context, args: Args) -> Reply:

@@ -21,7 +21,7 @@ _COMMANDS: Final = b"""
     bless clusterscan commandlog himport hotkeys migrate psync replconf restore-asking
     sync trimslots
 """
-# The command before each list may exist here.
+# The missing subcommands of each command. felixresp has some of these commands.
 _SUBCOMMANDS: Final = {
     b"backup": b"abort cleanup help list seal status",
     b"bless": b"clear get help scan set",
@@ -39,7 +39,7 @@ _SUBCOMMANDS: Final = {
     b"script": b"show",
 }
 _CATEGORIES: Final = b"array bloom cms cuckoo json search tdigest timeseries topk"
-# The commands of the modules that Redis's image loads begin with these.
+# Redis's image loads modules, whose commands begin with these prefixes.
 _MODULE_PREFIXES: Final = tuple(
     b"bf. cf. cms. ft. _ft. json. search. tdigest. timeseries. topk. ts.".split()
 )
@@ -58,6 +58,6 @@ _NAMES: Final = frozenset(
 
 
 def is_missing(name: bytes) -> bool:
-    """Whether this is such a name, in lower case: ``sync``, ``module|load`` or
-    ``@json``."""
+    """Whether only Redis or Valkey has this command or category. The name is in lower
+    case, such as ``sync``, ``module|load`` or ``@json``."""
     return name in _NAMES or name.startswith(_MODULE_PREFIXES)

@@ -115,6 +115,10 @@ class Users:
             return user
         return self.default if self.default.open else None
 
+    def is_revoked(self, client: Client, removed: Sequence[User]) -> bool:
+        """Whether the client must be disconnected, now that these users are removed."""
+        return client.user in removed or self.has_forbidden_subscription(client)
+
     def has_forbidden_subscription(self, client: Client) -> bool:
         """Whether the client has a subscription whose user is gone, or may no longer
         use its channel."""
@@ -319,8 +323,8 @@ def _unknown_rule(
 ) -> BadUsersFile:
     """Name the rule, unless it may be a password.
 
-    It may be the second word of a password with a space. It may also be a password
-    without its ">", so the log quotes only what looks like a name.
+    The rule may be the second word of a password with a space. It may also be a
+    password without its ">", so the log quotes only what looks like a name.
     """
     rule = rules[at]
     quoted = unknown_rule(file, number, rule)

@@ -80,8 +80,8 @@ def _slowest_group(stream: Stream, node: Node) -> Group | None:
     slowest, lowest_id = None, MAX_ID
     for group in stream.groups.values():
         # Fast path for many groups: most have no pending job below their cursor.
-        is_plain = group.resident and not group.pending_below_cursor
-        if is_plain and group.cursor >= lowest_id:
+        cursor_suffices = group.resident and not group.pending_below_cursor
+        if cursor_suffices and group.cursor >= lowest_id:
             continue
         if group.mode.leases and (id_ := _finished_until(group, node)) < lowest_id:
             slowest, lowest_id = group, id_

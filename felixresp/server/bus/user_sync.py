@@ -58,6 +58,6 @@ class UserSync:
             return
 
         for client in server.connections():
-            if client.user in removed or users.has_forbidden_subscription(client):
+            if users.is_revoked(client, removed):
                 client.dismiss()
                 client.kill()
