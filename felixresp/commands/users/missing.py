@@ -6,6 +6,7 @@ does nothing.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 _COMMANDS: Final = b"""
@@ -40,11 +41,11 @@ _SUBCOMMANDS: Final = {
 }
 _CATEGORIES: Final = b"array bloom cms cuckoo json search tdigest timeseries topk"
 # Redis's image loads modules, whose commands begin with these prefixes.
-_MODULE_PREFIXES: Final = tuple(
-    b"bf. cf. cms. ft. _ft. json. search. tdigest. timeseries. topk. ts.".split()
+_MODULE_COMMAND: Final = re.compile(
+    rb"(bf|cf|cms|_?ft|json|search|tdigest|timeseries|topk|ts)\.[a-z_|]+"
 )
 
-_NAMES: Final = frozenset(
+MISSING_NAMES: Final = frozenset(
     (
         *_COMMANDS.split(),
         *(
@@ -60,4 +61,4 @@ _NAMES: Final = frozenset(
 def is_missing(name: bytes) -> bool:
     """Whether only Redis or Valkey has this command or category. The name is in lower
     case, such as ``sync``, ``module|load`` or ``@json``."""
-    return name in _NAMES or name.startswith(_MODULE_PREFIXES)
+    return name in MISSING_NAMES or _MODULE_COMMAND.fullmatch(name) is not None

@@ -32,7 +32,7 @@ from felixresp.commands.users.acl_texts import (
     unmatched_in_line,
 )
 from felixresp.commands.users.edits import after_load
-from felixresp.commands.users.missing import is_missing
+from felixresp.commands.users.missing import MISSING_NAMES
 from felixresp.commands.users.rules import (
     Catalog,
     RuleError,
@@ -329,7 +329,7 @@ def _unknown_rule(
     rule = rules[at]
     quoted = unknown_rule(file, number, rule)
     unquoted = unknown_rule_at(file, number, at + 1)
-    if is_missing(rule[1:].lower()):
+    if rule[1:].lower() in MISSING_NAMES:
         return BadUsersFile(quoted)
     if _PASSWORD_SIGN.search(b"".join(rules[max(at - 1, 0) : at + 1])):
         return BadUsersFile(unquoted)

@@ -56,6 +56,9 @@ def test_every_command_and_category_of_redis_can_be_denied(kind, tmp_path):
         # BACKUP START exists here, so that denial must not be dropped.
         ("+@all -backup|start", True),
         (">two -words", False),
+        (">two +ts.words", False),
+        ("on +json.get>Hunter2", False),
+        ("on -json.get>Hunter2", False),
         ("on +Xk3j9abc", False),
         ("on -hunter2", False),
     ],
