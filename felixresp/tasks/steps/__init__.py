@@ -7,8 +7,9 @@ The job stays one entry. Each run starts the task from the top, and goes like th
 2. Replay. A step that has a field ``step:NAME`` returns that result, or raises that
    failure, without calling its function (stored.py).
 3. Run. A new step calls its function and stores the result; the first to be stored
-   wins. A failure is stored only once the task has handled it (failures/). No new
-   step follows an undo that the run has skipped (undos.py).
+   wins. A failure is stored only once the task has handled it, or a cleanup waits for
+   it and no retry follows (failures/). No new step follows an undo that the run has
+   skipped (undos.py).
 4. Wait. A sleep or a wait for a signal stores its deadline (waits.py), and a join
    enqueues its children (join.py). Each raises Suspended until it is over.
 5. Suspend. ``Memory.suspend`` nacks the job with a delay, which costs no attempt. If

@@ -21,6 +21,7 @@ class StepNames:
         # The steps' names, in the order of their calls.
         self.used: dict[str, None] = {}
         self._nested: dict[str, list[str]] = defaultdict(list)  # By the outer step.
+        self._outer: dict[str, str] = {}  # The reverse.
         # The steps that may be called again, with their callers, and the reverse.
         self._callers: dict[str, Caller] = {}
         self._raised: dict[Caller, str] = {}
@@ -31,8 +32,17 @@ class StepNames:
         self.used[name] = None
         if outer := current_step.get():
             self._nested[outer].append(name)
+            self._outer[name] = outer
         if self._raised:
             self.close(self._raised.get(current_caller(), ""))
+
+    def with_outer_steps(self, name: str) -> list[str]:
+        """Return the step, the one in which it is nested, and so on."""
+        steps = []
+        while name:
+            steps.append(name)
+            name = self._outer.get(name, "")
+        return steps
 
     def note_raised(self, name: str) -> None:
         caller = current_caller()
@@ -60,6 +70,7 @@ class StepNames:
             if (step := unseen.pop()) not in running:
                 released.add(step)
                 self.used.pop(step, None)
+                self._outer.pop(step, None)
                 self.close(step)
                 unseen += self._nested.pop(step, ())
         return released

@@ -22,16 +22,20 @@ _WAIT_S = 60  # A step may hang, or wait for the branch that has failed.
 _PAUSE_S = 0.02
 
 
+def is_last_run(
+    state: RunState, task: Task[..., Any], error: BaseException | None
+) -> bool:
+    """Tell whether the job becomes a dead letter, if no cleanup waits."""
+    outcome = state.end or error
+    if outcome is None or isinstance(outcome, Suspended):
+        return False
+    return task.gives_up(Failure(outcome), AttemptCount(state).counted)
+
+
 def until_ended(
-    steps: set[str], state: RunState, task: Task[..., Any], error: BaseException | None
+    steps: set[str], state: RunState, task: Task[..., Any]
 ) -> Iterator[float]:
     """Yield times to sleep until these steps have removed themselves from the set."""
-    outcome = state.end or error
-    is_failure = not isinstance(outcome, Suspended)
-    attempt = AttemptCount(state).counted
-    if outcome and is_failure and task.gives_up(Failure(outcome), attempt):
-        return  # No run follows, and a deploy during the wait would lose the failure.
-
     began = time.monotonic()
     deadline = began + min(task.timeout or _WAIT_S, _WAIT_S)
     with state.asking():  # The task's timeout must not replace its outcome.

@@ -12,7 +12,7 @@ FROM_START = (
     " discarded. Every step runs again, also those that have succeeded."
 )
 IGNORING_UNDO = (
-    "Workflows continue with their finished steps, even if one of those was an undo."
+    "Workflows go on, and call a failed step again, even if an undo has followed it."
 )
 _WHY = (
     "whose parent has caught the failure or is gone. A retry could repeat what the"

@@ -100,6 +100,19 @@ def test_a_retry_gets_the_stored_invoice(flows, read):
     assert flows.send_mail.mock_calls == [call("ann", "Invoice 7")] * 2
 
 
+@pytest.mark.parametrize(("failures", "outcome"), [(4, "done"), (5, "dead")])
+def test_a_transfer_is_booked_under_its_lock(flows, read, failures, outcome):
+    read(flows, "Hold a lock")
+    ledger = flows.ledger = Mock(**{"lock.return_value": None})
+    ledger.book.side_effect = [OSError] * failures + [None]
+    ledger.unlock.side_effect = [OSError] * 4 + [None]
+    flows.transfer.enqueue("ann", 100)
+
+    assert work(flows)[-1].outcome == outcome
+    called = [name for name, *_ in ledger.mock_calls]
+    assert called == ["lock", *["book"] * 5, *["unlock"] * 5]
+
+
 @pytest.mark.parametrize(("failures", "outcome"), [(2, "done"), (3, "dead")])
 def test_each_page_has_three_attempts(flows, read, failures, outcome):
     read(flows, "Use steps in a loop")

@@ -18,16 +18,15 @@ def warned(caplog, monkeypatch):
 
 def unlocking(shop):
     shop.do("lock")
-    try:
-        shop.do("charge")
-    finally:
+    if shop.failures["charge"]:  # A decision outside a step.
         shop.do("unlock")
+    shop.do("charge")
 
 
 def test_a_retry_after_an_unlock_is_warned_of_once(run, shop, warned):
     for _ in range(2):
-        shop.failures["charge"] = 2
-        assert run(unlocking) == ["retry", "retry", "done"]
+        shop.failures["charge"] = 1
+        assert run(unlocking) == ["retry", "done"]
 
     assert shop.effects == ["lock", "unlock", "charge"] * 2
     assert warned() == [("charge", "unlock")]

@@ -61,6 +61,15 @@ def in_a_conditional_finally(shop):
             shop.do("refund")
 
 
+def in_a_finally(shop):
+    shop.do("charge")
+    try:
+        shop.effect("query")
+        shop.do("ship")
+    finally:
+        shop.do("refund")
+
+
 def within_a_handler_of_a_timeout(shop):
     try:
         current_job().wait_for("approved", bool, timeout=0)
@@ -85,6 +94,7 @@ async def undone_by_asyncio_tasks(shop):
         swallowed,
         retried_by_a_decorator,
         in_a_conditional_finally,
+        in_a_finally,
         within_a_handler_of_a_timeout,
         undone_by_asyncio_tasks,
         lambda shop: saga(shop, undo=lambda name: in_a_pool(shop.do, name)),
@@ -128,6 +138,68 @@ async def in_an_asyncio_task(shop):
 )
 def test_an_undo_in_a_branch_or_step_stops_what_follows_that(run, shop, flow):
     assert (run(flow), shop.effects) == (["retry", "dead"], ["refund", "query"])
+
+
+def send(shop, parcel, ship=None):
+    try:
+        if parcel == "b":
+            shop.effect("query")
+        (ship or shop.do)(f"ship {parcel}")
+    except Declined:
+        shop.do(f"refund {parcel}")
+        raise
+
+
+def sent_in_a_pool(shop, ship=None):
+    with ThreadPoolExecutor(1) as pool:
+        futures = [pool.submit(send, shop, parcel, ship) for parcel in "abc"]
+    for future in futures:
+        future.result()
+
+
+async def sent_in_asyncio_tasks(shop):
+    async def branch(parcel):
+        send(shop, parcel)
+
+    await asyncio.gather(*map(branch, "abc"))
+
+
+async def sent_after_the_librarys_threads(shop):
+    await shop.ado("pack")  # Its replay needs fewer threads than its first run.
+    for parcel in "acb":
+        await asyncio.to_thread(send, shop, parcel)
+
+
+@pytest.mark.parametrize(
+    "flow",
+    [
+        sent_in_a_pool,
+        sent_in_asyncio_tasks,
+        sent_after_the_librarys_threads,
+        lambda shop: sent_in_a_pool(shop, partial(in_a_pool, shop.do)),
+    ],
+)
+def test_an_undo_before_any_step_stops_its_own_branch(run, shop, queues, flow):
+    assert run(flow) == ["retry", "dead"]
+
+    sent = sorted(effect for effect in shop.effects if " " in effect)
+    assert sent == ["refund b", "ship a", "ship c"]
+    assert "so the step 'ship b' must not follow" in queues.dead()[0]["reason"]
+
+
+def test_an_undo_that_knows_its_branch_by_itself_still_stops(run, worker, queues):
+    """0.11.0 stored such an undo's own name as the first step of its branch."""
+
+    def flow(shop):
+        in_a_pool(pay, shop)
+        shop.do("ship")
+
+    run(flow, max_attempts=1)
+    queues.call("HSET", *queues.step_keys(), "undo:refund", "from refund")
+    queues.redrive()
+    (attempt,) = worker.run_until_empty()
+
+    assert "'refund', which may be an undo" in str(attempt.error)
 
 
 def test_a_step_does_not_stop_for_a_branch_that_is_still_running(run):
@@ -267,10 +339,10 @@ def paused(shop):
         current_job().sleep("back off", 60)
 
 
-def unlocked(shop):
+def unlocked_after_the_work(shop):
     try:
-        shop.effect("query")
         shop.do("work")
+        shop.effect("query")
     finally:
         shop.do("unlock")
 
@@ -336,7 +408,7 @@ def with_parts_of_one_undo(shop):
     [
         reported,
         paused,
-        unlocked,
+        unlocked_after_the_work,
         in_every_run,
         in_a_finished_step,
         in_a_later_branch,

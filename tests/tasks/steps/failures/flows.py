@@ -1,7 +1,4 @@
-"""Workflows that succeed with failed_steps="retry". In most, a step fails once.
-
-The worker reads their bytecode, so do not tidy them.
-"""
+"""Workflows that succeed with failed_steps="retry". In most, a step fails once."""
 # ruff: noqa: ARG001, C416, RET503
 
 import asyncio

@@ -6,7 +6,7 @@ import asyncio
 import gc
 import weakref
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import suppress
 from threading import Event
 
 import pytest
@@ -43,34 +43,6 @@ def wrapped(shop):
         raise KeyError from error
 
 
-def guarded_finally(shop):
-    paid = []
-    try:
-        paid.append(shop.do("charge"))
-    finally:
-        if not paid:
-            shop.do("undo")
-
-
-def finally_with_a_flag(shop):
-    last = "undo"
-    try:
-        shop.do("charge")
-        last = "ship"
-    finally:
-        shop.do(last)
-
-
-def finally_in_a_handler(shop):
-    try:
-        shop.do("charge")
-    except Declined as error:
-        try:
-            raise KeyError from error
-        finally:
-            shop.do("undo")
-
-
 def replaced(shop):
     try:
         shop.do("charge")
@@ -97,37 +69,12 @@ def retry_in_a_decorator(shop):
         raise Retry from error
 
 
-def finally_with_a_changed_dict(shop):
-    order = {"last": "undo"}
-    try:
-        shop.do("charge")
-        order["last"] = "ship"
-    finally:
-        shop.do(order["last"])
-
-
-def exit_with_the_outcome(shop):
-    class Order(AbstractContextManager):
-        def __exit__(self, kind, *_):
-            shop.do(["undo", "ship"][kind is None])
-
-    with Order():
-        shop.do("charge")
-
-
 async def in_a_subtask(shop):
     await asyncio.gather(returned_exceptions(shop))
 
 
 def within_a_step(shop):
     current_job().step("outer", typed, shop)
-
-
-def exit_stack(shop):
-    with ExitStack() as undo:
-        undo.callback(shop.do, "undo")
-        shop.do("charge")
-        undo.pop_all()
 
 
 def in_a_pool(shop):
@@ -191,17 +138,11 @@ async def own_timeout(shop):
         typed,
         bare,
         wrapped,
-        guarded_finally,
-        finally_with_a_flag,
-        finally_in_a_handler,
         replaced,
         retry_in_an_outer_clause,
         retry_in_a_decorator,
-        finally_with_a_changed_dict,
-        exit_with_the_outcome,
         in_a_subtask,
         within_a_step,
-        exit_stack,
         in_a_pool,
         inspected_future,
         gathered,
@@ -347,41 +288,6 @@ def test_the_retry_of_an_undo_calls_no_failed_step(run, shop, flow):
 # --- no handlers
 
 
-def cleanup(shop):
-    try:
-        shop.do("charge")
-    finally:
-        shop.do("other")
-
-
-def wrapped_before_cleanup(shop):
-    try:
-        shop.do("charge")
-    except Declined:
-        raise KeyError from None
-    finally:
-        shop.do("other")
-
-
-async def async_cleanup(shop):
-    try:
-        await shop.ado("charge")
-    finally:
-        await asyncio.sleep(0)
-        await asyncio.shield(shop.ado("other"))
-
-
-def decorated_cleanup(shop):
-    def traced(*args, **kwargs):
-        if shop:
-            shop.do(*args, **kwargs)
-
-    try:
-        shop.do("charge")
-    finally:
-        traced("other")
-
-
 def beside_a_handled_failure(shop):
     with ThreadPoolExecutor(1) as pool:
         first = pool.submit(current_job().step, "parse", int, "x")
@@ -389,32 +295,6 @@ def beside_a_handled_failure(shop):
     if first.exception():
         shop.do("other")
     second.result()
-
-
-async def several_before_cleanup(shop):
-    def fail_once() -> None:
-        if current_job().attempt == 1:
-            raise KeyError
-
-    steps = current_job().astep("first", fail_once), shop.ado("charge")
-    tasks = list(map(asyncio.create_task, steps))
-    await asyncio.wait(tasks)
-    try:
-        await asyncio.gather(*tasks)
-    finally:
-        await shop.ado("other")
-
-
-def context_manager(shop):
-    @contextmanager
-    def cleaning():
-        try:
-            yield
-        finally:
-            shop.do("other")
-
-    with cleaning():
-        shop.do("charge")
 
 
 def one_thread_for_both(shop):
@@ -457,13 +337,7 @@ def reporting(shop):
 @pytest.mark.parametrize(
     "flow",
     [
-        cleanup,
-        wrapped_before_cleanup,
-        async_cleanup,
-        decorated_cleanup,
         beside_a_handled_failure,
-        several_before_cleanup,
-        context_manager,
         one_thread_for_both,
         awaited_later,
         siblings,

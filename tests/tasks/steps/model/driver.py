@@ -18,7 +18,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
@@ -44,6 +44,7 @@ from tests.tasks.steps.model.history import (
     Failed,
     Idle,
     Killed,
+    Started,
     Unavailable,
     Waiting,
 )
@@ -76,6 +77,7 @@ class Driver:
             current_job=current_job,
             Retry=Retry,
             ChildFailed=ChildFailed,
+            Cleanup=nullcontext,
             effect=self._effect,
             aeffect=self._aeffect,
         )
@@ -255,7 +257,7 @@ class Driver:
         assert self._runs_left, "the workflow does not end"
         run = Run(self._app, delivery, threading.Event())
         (job,) = json.loads(run.message.args)
-        self.history.append(f"{job} runs")
+        self.history.append(Started(job, delivery.attempt))
         self._latest[job] = run
         process = self._process = _Process(job)
         is_dead = False

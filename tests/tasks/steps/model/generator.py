@@ -46,28 +46,25 @@ def joined(results: list[str | Exception]) -> str:
 class OnExit:
     """A context manager that calls a function at the end of its block."""
 
-    def __init__(self, function):
-        self._function = function
+    def __init__(self, cleanup, function):
+        self._cleanup, self._function = cleanup, function
 
     def __enter__(self): ...
 
     def __exit__(self, *_):
-        self._function()
+        with self._cleanup:
+            self._function()
 
     async def __aenter__(self): ...
 
     async def __aexit__(self, *_):
-        await self._function()
+        with self._cleanup:
+            await self._function()
 
 
 @dataclass(frozen=True)
 class Program:
     source: str  # The first job is ``task0(ROOT)``.
-    # For each step that stands unconditionally in a ``finally`` or an ``__exit__``:
-    # the steps in the rest of that statement. The names lack the indexes of loops.
-    cleans_up_after: dict[str, frozenset[str]]
-    # Those of them in a ``finally`` or ``__exit__`` without compound statements.
-    simple_cleanups: set[str]
 
     def steps_before_retry(self, line: int) -> set[str]:
         """Return the steps of the clause that ends with ``raise Retry`` in a line."""
@@ -75,7 +72,8 @@ class Program:
 
     def load(self, **names):
         """Run the source, and return its first task. ``names`` are ``task``,
-        ``current_job``, ``Retry``, ``ChildFailed``, ``effect`` and ``aeffect``."""
+        ``current_job``, ``Retry``, ``ChildFailed``, ``Cleanup``, ``effect`` and
+        ``aeffect``."""
         errors = Declined, EffectFailed, Unavailable, Wrapped
         for one in (*errors, OnExit, caught, joined, suppress):
             names[one.__name__] = one
@@ -92,8 +90,7 @@ def generate(random: Random) -> Program:
         seen_rate=random.choice([0.1, 0.9]),
     )
     writer.task(generation=0)
-    source = "\n\n".join(writer.tasks)
-    return Program(source, writer.cleans_up_after, writer.simple_cleanups)
+    return Program("\n\n".join(writer.tasks))
 
 
 @dataclass(frozen=True)
@@ -104,17 +101,7 @@ class _Place:
     generation: int
     nesting: int = 0
     indexes: str = ""  # Of the loops around it, as part of an f-string.
-    cleans_up_after: frozenset[str] = frozenset()
     jumps: tuple[str, ...] = ('return " ".join(seen)',)  # Those that are valid here.
-    # A Retry skips the steps of a complex ``finally`` or not, as the bytecode has it.
-    may_retry: bool = True
-
-    def conditional(self) -> _Place:
-        return replace(self, cleans_up_after=frozenset())
-
-    def cleaning_up(self, steps: list[str]) -> _Place:
-        after = self.cleans_up_after.union(steps)
-        return replace(self, cleans_up_after=after, jumps=())
 
     def method(self, name: str) -> str:
         return f"await job.a{name}" if self.is_async else f"job.{name}"
@@ -132,8 +119,7 @@ class _Writer:
     join_weight: int
     seen_rate: float  # The share of statements that use ``seen``.
     tasks: list[str] = field(default_factory=list)
-    cleans_up_after: dict[str, frozenset[str]] = field(default_factory=dict)
-    simple_cleanups: set[str] = field(default_factory=set)
+    steps: list[str] = field(default_factory=list)  # Without the indexes of loops.
     numbers: count = field(default_factory=count)
 
     def task(self, generation: int) -> str:
@@ -180,15 +166,11 @@ class _Writer:
 
     def _name(self, kind: str, place: _Place) -> str:
         name = f"{kind}{next(self.numbers)}"
-        self.cleans_up_after[name] = place.cleans_up_after
+        self.steps.append(name)
         return name + place.indexes
 
-    def _steps_since(self, start: int) -> list[str]:
-        return list(self.cleans_up_after)[start:]
-
-    def _is_without_seen(self, place: _Place) -> bool:
-        """Decide this for a statement. With ``seen`` it would be no mere cleanup."""
-        return bool(place.cleans_up_after) or not self._chance(self.seen_rate)
+    def _is_without_seen(self) -> bool:
+        return not self._chance(self.seen_rate)
 
     def _step_call(self, place: _Place, seen: str = "[]") -> str:
         name = self._name("step", place)
@@ -196,7 +178,7 @@ class _Writer:
         return f'{place.method("step")}(f"{name}", {effect}, f"{{me}}/{name}", {seen})'
 
     def _step(self, place: _Place) -> list[str]:
-        if self._is_without_seen(place):
+        if self._is_without_seen():
             return [self._step_call(place)]
         return [f"seen.append({self._step_call(place, 'seen')})"]
 
@@ -208,13 +190,13 @@ class _Writer:
         kind, hours = self.random.choice([("signal", 5000), ("timeout", 1)])
         arguments = f'f"{self._name(kind, place)}", str, timeout={hours * HOUR_S}'
         wait = f"{place.method('wait_for')}({arguments})"
-        return [wait if self._is_without_seen(place) else f"seen.append({wait})"]
+        return [wait if self._is_without_seen() else f"seen.append({wait})"]
 
     def _call(self, place: _Place) -> list[str]:
         name = self._name("call", place)
         child = f'{self.task(place.generation + 1)}.prepare(f"{{me}}/{name}")'
         call = f'{place.method("call")}(f"{name}", {child})'
-        return [call if self._is_without_seen(place) else f"seen.append({call})"]
+        return [call if self._is_without_seen() else f"seen.append({call})"]
 
     def _gather(self, place: _Place) -> list[str]:
         name = self._name("gather", place)
@@ -228,72 +210,61 @@ class _Writer:
     # --- compound statements
 
     def _try(self, place: _Place) -> list[str]:
-        start = len(self.cleans_up_after)
-        is_complex = self._chance(0.3)  # Its ``finally``, if it gets one.
-        place = replace(place, may_retry=place.may_retry and not is_complex)
         lines = ["try:", *self._block(place)]
         clauses = self.random.sample(_CAUGHT, self.random.choice([0, 0, 1, 1, 2]))
         if self._chance(0.35):
             clauses.append(self.random.choice(_CATCH_ALL))
         for clause in clauses:
-            lines += self._handler(clause, place.conditional())
+            lines += self._handler(clause, place)
         if clauses and self._chance(0.2):
             lines += ["else:", *self._block(place)]
         if not clauses or self._chance(0.25):
-            cleanup = place.cleaning_up(self._steps_since(start))
-            write = self._block if is_complex else self._simple_cleanup
-            lines += ["finally:", *write(cleanup)]
+            inner = replace(place, jumps=())
+            is_short = self._chance(0.5)
+            block = _indented(self._step(inner)) if is_short else self._block(inner)
+            return self._with_finally(lines, block)
         return lines
 
-    def _simple_cleanup(self, place: _Place) -> list[str]:
-        start = len(self.cleans_up_after)
-        kinds = self._step, self._sleep, self._wait_for
-        chosen = self.random.choices(kinds, [8, 1, 1], k=self.random.randint(1, 2))
-        lines = [line for write in chosen for line in write(place)]
-        self.simple_cleanups.update(self._steps_since(start))
-        return _indented(lines)
+    def _with_finally(self, lines: list[str], block: list[str]) -> list[str]:
+        """``Cleanup`` tells the plain function which exception passes through."""
+        name = f"cleanup{next(self.numbers)}"
+        cleanup = _indented([f"with {name}:", *block])
+        return [f"{name} = Cleanup()", *lines, "finally:", *cleanup]
 
     def _handler(self, clause: str, place: _Place) -> list[str]:
         endings = ["pass", "pass", "raise", "raise Wrapped"]
-        if place.may_retry:
-            endings += "raise Retry", "raise Retry"
+        endings += "raise Retry", "raise Retry"
         if clause != "except:" and self._chance(0.5):
             name = f"error{next(self.numbers)}"
             clause = clause.replace(":", f" as {name}:")
             endings.append(f"raise Wrapped from {name}")
-        start = len(self.cleans_up_after)
-        note = [] if self._is_without_seen(place) else ["    seen.append(caught())"]
+        start = len(self.steps)
+        note = [] if self._is_without_seen() else ["    seen.append(caught())"]
         steps = self._block(place) if self._chance(0.7) else []
         ending = self.random.choice([*endings, *place.jumps])
         if ending == "raise Wrapped":
             ending += self.random.choice(["", " from None"])
         elif ending == "raise Retry":
-            ending += _OWN_STEPS + " ".join(self._steps_since(start))
+            ending += _OWN_STEPS + " ".join(self.steps[start:])
         return [clause, *note, *steps, f"    {ending}"]
 
     def _guarded_undo(self, place: _Place) -> list[str]:
         flag = f"is_done{next(self.numbers)}"
-        undo = replace(place.conditional(), jumps=())
-        return [
-            f"{flag} = False",
-            "try:",
-            *self._block(place),
-            f"    {flag} = True",
-            "finally:",
-            *_indented([f"if not {flag}:", *self._block(undo)]),
-        ]
+        lines = [f"{flag} = False", "try:", *self._block(place), f"    {flag} = True"]
+        undo = [f"if not {flag}:", *self._block(replace(place, jumps=()))]
+        return self._with_finally(lines, _indented(undo))
 
     def _loop(self, place: _Place) -> list[str]:
         index = f"i{next(self.numbers)}"
         inner = replace(
-            place.conditional(),
+            place,
             indexes=f"{place.indexes}-{{{index}}}",
             jumps=(*place.jumps, "break", "continue"),
         )
         return [f"for {index} in range(2):", *self._block(inner)]
 
     def _if(self, place: _Place) -> list[str]:
-        then, otherwise = (self._block(place.conditional()) for _ in range(2))
+        then, otherwise = (self._block(place) for _ in range(2))
         return ['if sum("".join(seen).encode()) % 2:', *then, "else:", *otherwise]
 
     def _function(self, place: _Place) -> list[str]:
@@ -308,11 +279,9 @@ class _Writer:
         return ["with suppress(Declined, ChildFailed):", *self._block(place)]
 
     def _on_exit(self, place: _Place) -> list[str]:
-        start = len(self.cleans_up_after)
         body = self._block(place)
-        step = self._step_call(place.cleaning_up(self._steps_since(start)))
-        self.simple_cleanups.add(self._steps_since(start)[-1])
-        manager = f"OnExit(lambda: {step.removeprefix('await ')})"
+        step = self._step_call(place).removeprefix("await ")
+        manager = f"OnExit(Cleanup(), lambda: {step})"
         return [f"{place.keyword('with')} {manager}:", *body]
 
 

@@ -46,6 +46,14 @@ class Effect:
 
 
 @dataclass(frozen=True)
+class Started:
+    """A run begins."""
+
+    job: str
+    attempt: int
+
+
+@dataclass(frozen=True)
 class Waiting:
     """A job is suspended in a sleep, or for a signal."""
 
@@ -93,4 +101,4 @@ class Idle:
 
 
 # A string is a note for the reader.
-Event = Effect | Waiting | Failed | Done | Killed | Cancelled | Idle | str
+Event = Started | Effect | Waiting | Failed | Done | Killed | Cancelled | Idle | str

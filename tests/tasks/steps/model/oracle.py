@@ -8,19 +8,13 @@ So without immediate repeats the effects are those of one plain run, in which on
 children of a ``gather`` interleave.
 
 The allowance. A step or join that has failed may be tried again after later steps, if
-each of them stands
+each of them stands in the ``except`` clause of that failure whose ``raise Retry`` has
+ended the task. Those steps keep their outcomes under the same rule. A Retry that is on
+its way out begins no step.
 
-- unconditionally in a ``finally`` or ``__exit__`` that the failure was passing through,
-  as it is or as the context of another exception; or
-- in the ``except`` clause of that failure whose ``raise Retry`` has ended the task.
-
-Those later steps have then happened early, or on a path that the function leaves. They
-keep their outcomes under the same rule, so a ``finally`` does not run a second time.
-A Retry that is on its way out begins no step of a handler.
-
-Progress. Retries and redrives must try a failure again unless it is final. Of the
-allowance they must use the simple cases: the failure itself, not wrapped, passes
-through a ``finally`` without compound statements, or is answered with Retry.
+Progress. Retries and redrives must try a failure again unless it is final. A step in a
+``finally`` or ``__exit__`` may make it final only if the job would not be retried
+without that step. And a job dies only where the plain function ends, after its cleanup.
 """
 
 from __future__ import annotations
@@ -39,6 +33,7 @@ from tests.tasks.steps.model.history import (
     Failed,
     Idle,
     Killed,
+    Started,
     Waiting,
 )
 from tests.tasks.steps.model.plain import ChildFailed, PlainJob, PlainProgram, Retry
@@ -65,10 +60,14 @@ class _Oracle:
         self._dead: dict[str, str] = {}  # Why jobs gave up, until they succeed.
         self._succeeded: set[str] = set()  # And no kill has put that in doubt.
         self._cancel: Cancelled | None = None
+        self._attempts: dict[str, int] = {}  # By job.
+        self._last_steps: dict[str, str] = {}  # By job.
 
     def accept(self, event: Event) -> None:
         self._run()
         match event:
+            case Started():
+                self._attempts[event.job] = event.attempt
             case Effect():
                 self._effect(event)
             case Waiting():
@@ -88,10 +87,12 @@ class _Oracle:
             case Idle():
                 self._idle(event)
 
-    def _run(self, failed_children: Set[str] = frozenset()) -> None:
-        self._plain.run(failed_children)
+    def _run(
+        self, failed_children: Set[str] = frozenset(), retried: str | None = None
+    ) -> None:
+        self._plain.run(failed_children, retried)
         for job in self._plain.jobs.values():
-            self._maybe_final |= job.maybe_final_by.keys()
+            self._maybe_final |= job.final_by.keys()
             if isinstance(job.error, Retry):
                 self._forget_for_retry(job)
 
@@ -101,16 +102,20 @@ class _Oracle:
         step = next(job.steps_behind(job.error), None)
         if own.issuperset(job.final_by.get(step, ())):
             self._final.discard(step)
-        is_wrapped = job.error.__context__ not in job.raised_by
-        if not is_wrapped and own.issuperset(job.maybe_final_by.get(step, ())):
-            self._maybe_final.discard(step)
+            if job.error.__context__ in job.raised_by:
+                self._maybe_final.discard(step)
 
-    def _run_until(self, fits: Callable[[], bool], complaint: str) -> None:
+    def _run_until(
+        self, fits: Callable[[], bool], complaint: str, retried: str | None = None
+    ) -> None:
         """Find a plain run that fits. A dead child that runs again may count as failed
         until it succeeds, though its parent must not make that final."""
-        if not fits():
-            self._run(self._dead.keys())
-        assert fits(), complaint
+        for step in dict.fromkeys([retried, None]):
+            for failed_children in frozenset(), self._dead.keys():
+                self._run(failed_children, step)
+                if fits():
+                    return
+        raise AssertionError(complaint)
 
     def _reach(self, step: str, seen: str | None = None) -> None:
         plain = self._plain
@@ -118,7 +123,23 @@ class _Oracle:
             lambda: step in plain.final_at and plain.seen.get(step) == seen,
             f"the plain function is elsewhere, or has seen: {plain.seen.get(step)}",
         )
-        self._final |= plain.final_at[step]
+
+        final = plain.final_at[step]
+        for job in list(plain.jobs.values()):
+            for failed in final.intersection(job.cleaned_up) - self._final:
+                self._check_has_ended(job.path, failed)
+        self._final |= final
+
+    def _check_has_ended(self, path: str, failed_step: str) -> None:
+        """Check that the job would not be retried, if it skipped its cleanup."""
+        self._plain.run(self._plain.failed_children, retried=failed_step)
+        job = self._plain.jobs[path]
+        assert (
+            job.error is None
+            or self._attempts[path] >= job.task.max_attempts
+            or isinstance(job.error, job.task.give_up_on)
+            or set(job.steps_behind(job.error)) & job.final
+        ), "a cleanup comes before the work has ended"
 
     def _effect(self, effect: Effect) -> None:
         step = effect.step
@@ -133,6 +154,7 @@ class _Oracle:
 
         self._reach(step, effect.seen)
         self._plain.effects[step] = effect
+        self._last_steps[step.rpartition("/")[0]] = step
         if not effect.error:
             self._succeeded.add(step)
 
@@ -143,8 +165,11 @@ class _Oracle:
             job = self._plain.jobs.get(run.job)
             return type(job.error).__name__ if job and job.error else "nothing"
 
+        last = self._last_steps.get(run.job)
         self._run_until(
-            lambda: raised() == run.error, f"the plain function raises: {raised()}"
+            lambda: raised() == run.error,
+            f"the plain function raises: {raised()}",
+            retried=None if run.is_dead or last in self._final else last,
         )
         job = self._plain.jobs[run.job]
         self._final |= job.final

@@ -37,6 +37,22 @@ class _Task:
         return self, path
 
 
+class _Cleanup:
+    """Made before a ``try`` or a ``with``, and entered around its cleanup."""
+
+    def __init__(self, job: PlainJob) -> None:
+        self._job, self._outer_error = job, sys.exception()
+
+    def __enter__(self) -> None:
+        error = sys.exception()
+        self.passing = None if error is self._outer_error else error
+        self.steps_before = set(self._job.begun)
+        self._job.cleanups.append(self)
+
+    def __exit__(self, *_) -> None:
+        self._job.cleanups.pop()
+
+
 class PlainProgram:
     """Its attributes describe the latest run."""
 
@@ -44,41 +60,42 @@ class PlainProgram:
         self.program = program
         self.effects: dict[str, Effect] = {}  # The outcome for each step.
         self.failed_children: Set[str] = set()
+        self.retried: str | None = None
         self.jobs: dict[str, PlainJob] = {}
         self.seen: dict[str, str] = {}  # The argument of each effect.
         # For each step, join or wait that was reached: those that are final by then.
         self.final_at: dict[str, frozenset[str]] = {}
-        first = program.load(
+        self._first_task = program.load(
             task=lambda **options: lambda function: _Task(function, **options),
-            current_job=lambda: next(reversed(self.jobs.values())),
+            current_job=lambda: self._running[-1],
             Retry=Retry,
             ChildFailed=ChildFailed,
+            Cleanup=lambda: _Cleanup(self._running[-1]),
             effect=None,
             aeffect=None,
         )
-        self._roots: dict[str, tuple[_Task, Set[str]]] = {ROOT: (first, set())}
+        self._running: list[PlainJob] = []
         self.run()
 
-    def run(self, failed_children: Set[str] = frozenset()) -> None:
+    def run(
+        self, failed_children: Set[str] = frozenset(), retried: str | None = None
+    ) -> None:
         """Call the first task, as far as the outcomes go. To their parents, these
-        children count as failed whatever they do."""
+        children count as failed whatever they do. No cleanup follows a failure of the
+        step ``retried``."""
         self.jobs, self.seen, self.final_at = {}, {}, {}
-        self.failed_children = failed_children
-        for path, (task, final) in list(self._roots.items()):
-            if path not in self.jobs:
-                self.call(task, path, final)
-
-    def keep_running(self, task: _Task, path: str, final: Set[str]) -> None:
-        """Note a child of a ``finally``, which goes on while its parent is retried."""
-        self._roots[path] = task, frozenset(final)
+        self.failed_children, self.retried = failed_children, retried
+        self.call(self._first_task, ROOT, set())
 
     def call(self, task: _Task, path: str, final: Set[str]) -> PlainJob:
         job = self.jobs[path] = PlainJob(self, task, path, final)
+        self._running.append(job)
         try:
             result = task.function(path)
             job.result = _awaited(result) if inspect.iscoroutine(result) else result
         except (Exception, _Unfinished) as error:
             job.error = error
+        self._running.pop()
         if job.end:  # Whatever a handler has made of that.
             job.result, job.error = None, None if job.is_unfinished else job.end
         return job
@@ -109,12 +126,13 @@ class PlainJob:
         self.error: BaseException | None = None
         self.end: _Unfinished | Retry | None = None  # No step begins after this.
         self.final = set(final)
-        # For each step, the names of the later ones that make it final, or that may.
+        # For each step, the names of the later ones, which make it final.
         self.final_by: defaultdict[str, set[str]] = defaultdict(set)
-        self.maybe_final_by: defaultdict[str, set[str]] = defaultdict(set)
+        self.cleanups: list[_Cleanup] = []  # Those that are running.
+        self.cleaned_up: list[str] = []  # The failed steps that a cleanup has followed.
         self.children: dict[str, list[PlainJob]] = {}  # By join.
         self._plain = plain
-        self._begun: list[str] = []
+        self.begun: list[str] = []
         self.raised_by: dict[BaseException, str] = {}
 
     @property
@@ -129,27 +147,38 @@ class PlainJob:
             error = error.__context__
 
     def _begin(self, name: str) -> str:
-        """Make all earlier steps final, but for failures that this one cleans up."""
-        program, error = self._plain.program, sys.exception()
-        is_simple = _name_in_source(name) in program.simple_cleanups
+        """Make all earlier steps final."""
         if self.end:
             raise self.end
-        if isinstance(error, Retry) and not is_simple:
+        if isinstance(error := sys.exception(), Retry):
             self._end_with(error)
-        protected = program.cleans_up_after[_name_in_source(name)]
-        failed = self.steps_behind(error)
-        passing = {step for step in failed if _name_in_source(step) in protected}
-        certain = {self.raised_by.get(error)} & passing if is_simple else set()
-        for earlier in self._begun:
-            if earlier not in passing:
-                self.final.add(earlier)
-                self.final_by[earlier].add(_name_in_source(name))
-            if earlier not in certain:
-                self.maybe_final_by[earlier].add(_name_in_source(name))
+        if self.begun:
+            self._note_cleanup(self.begun[-1])
+
+        for earlier in self.begun:
+            self.final.add(earlier)
+            self.final_by[earlier].add(_name_in_source(name))
         step = f"{self.path}/{name}"
-        self._begun.append(step)
+        self.begun.append(step)
         self._plain.final_at[step] = frozenset(self.final)
         return step
+
+    def _note_cleanup(self, last: str) -> None:
+        """Note if a cleanup follows this step's failure, or skip it for a retry."""
+        effect = self._plain.effects.get(last)
+        if not (effect and effect.error):
+            return
+
+        is_caught = last in self.steps_behind(sys.exception())
+        for cleanup in reversed(self.cleanups):
+            if cleanup.passing and (last in cleanup.steps_before or not is_caught):
+                if last == self._plain.retried:
+                    raise cleanup.passing
+                self.cleaned_up.append(last)
+                return
+
+        if last == self._plain.retried:  # The task goes on, so no retry follows.
+            self._end_with(_Unfinished())
 
     def _end_with(self, end: _Unfinished | Retry):
         self.end = end
@@ -173,9 +202,6 @@ class PlainJob:
         step = self._begin(name)
         children = [self._plain.call(task, path, self.final) for task, path in calls]
         self.children[step] = children
-        if not self.final.issuperset(self._begun[:-1]):
-            for task, path in calls:
-                self._plain.keep_running(task, path, self.final)
         outcomes = [
             ChildFailed()
             if one.error or one.path in self._plain.failed_children
