@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from importlib import import_module
 from threading import Event
+from types import ModuleType
 
 import pytest
 import sentry_sdk
@@ -634,6 +636,34 @@ def test_the_system_check_names_a_wrong_schedule(schedule, entry, named):
 
     (error,) = (one for one in checks.run_checks() if one.id == "felixresp.E001")
     assert named in error.msg
+
+
+def test_defining_a_task_or_schedule_evaluates_no_annotation(
+    app, schedule, monkeypatch
+):
+    source = """
+@tasks.task(takes_context=True)
+def confirm(context, order: evaluated.append(True) = None): ...
+"""
+    module = ModuleType("lazy_shop")
+    vars(module).update(tasks=tasks, evaluated=[])
+    monkeypatch.setitem(sys.modules, "lazy_shop", module)
+
+    exec(compile(source, "lazy_shop.py", "exec", dont_inherit=True), vars(module))
+    schedule([{"task": "lazy_shop.confirm", "line": "@daily", "priority": 1}])
+    app.add_schedules()
+
+    assert [one.task for one in app.queue("default").crons] == ["lazy_shop.confirm"]
+    assert module.evaluated == []
+
+
+def test_django_still_validates_a_task():
+    def local(): ...
+
+    with pytest.raises(exceptions.InvalidTask, match="module level"):
+        tasks.task(local)
+    with pytest.raises(exceptions.InvalidTask, match="first argument of 'context'"):
+        tasks.task(takes_context=True)(add.func)
 
 
 def test_a_task_gathers_others_in_one_attempt(worker, sent):
