@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
-from datetime import UTC, timedelta, timezone
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
+from enum import Enum, IntEnum, StrEnum
+from fractions import Fraction
+from pathlib import PurePosixPath
+from typing import NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
+from pydantic import SecretStr
 from redis import ResponseError
 
 from felixresp.tasks import App
@@ -18,10 +24,82 @@ class Order:
     def number(self): ...
 
 
+class Customer:
+    def __str__(self):
+        return "Ann Example"
+
+
+@dataclass
+class Line:
+    number: int
+
+
+class Place(NamedTuple):
+    shop: str
+    row: int
+
+
+Color = Enum("Color", {"RED": 1, "UNKNOWN": object()})
+Level = IntEnum("Level", "LOW")
+Region = StrEnum("Region", "EU")
+
+# Each returns the text that the library makes of a value.
+TEXT_OF = {
+    "key": lambda task, value: task.using(key=value).prepare().message.key,
+    "unique": lambda task, value: task.using(unique=value).unique,
+    "once": lambda task, value: task.using(once=value).prepare().message.once,
+    "app.key": lambda task, value: task.app.key("default", value).name,
+    "cron key": lambda task, value: schedule_of(task, key=value).key,
+    "cron unique": lambda task, value: schedule_of(task, unique=value).unique_label,
+}
+# The texts are those of 0.11.0, under which jobs, names and pauses are stored.
+ACCEPTED = [
+    ("False", "False"),
+    ("<a at 0x1>", "<a at 0x1>"),
+    (0, "0"),
+    (1.5, "1.5"),
+    (Decimal("1.50"), "1.50"),
+    (Fraction(1, 3), "1/3"),
+    (UUID(int=1), "00000000-0000-0000-0000-000000000001"),
+    (date(2020, 1, 2), "2020-01-02"),
+    (datetime(2020, 1, 2, tzinfo=UTC), "2020-01-02 00:00:00+00:00"),
+    (Color.RED, "Color.RED"),
+    (Color.UNKNOWN, "Color.UNKNOWN"),
+    (Level.LOW, "1"),
+    (Region.EU, "eu"),
+    (PurePosixPath("a/b"), "a/b"),
+    ((1, "a", None, True), "(1, 'a', None, True)"),
+    (
+        ((date(2020, 1, 2),), Color.RED),
+        "((datetime.date(2020, 1, 2),), <Color.RED: 1>)",
+    ),
+    (Place("a", 1), "Place(shop='a', row=1)"),
+]
+REFUSED = [
+    (Customer(), "is of type Customer"),
+    (Order(), "is of type Order"),
+    (Order().number, "is of type method"),
+    (Line(1), "is of type Line"),
+    (SecretStr("a"), "is of type SecretStr"),
+    ([1], "is of type list"),
+    ({"a", "b"}, "is of type set"),
+    ({"a": 1}, "is of type dict"),
+    ((1, Customer()), "has a member of type Customer"),
+    ((1, (b"a",)), "has a member of type bytes"),
+    ((1, Color.UNKNOWN), "has a member of type Color, whose text has an address"),
+]
+
+
+def schedule_of(task, **options):
+    task.app.cron("@daily", **options)(task)
+    (schedule,) = task.queue.crons
+    return schedule
+
+
 def nothing() -> None: ...
 
 
-@pytest.mark.parametrize("option", ["key", "unique"])
+@pytest.mark.parametrize("option", ["key", "unique", "once"])
 def test_false_means_none(app, client, caplog, option):
     task = app.task(nothing).using(**{option: "a"}).using(**{option: False})
 
@@ -32,26 +110,52 @@ def test_false_means_none(app, client, caplog, option):
     assert caplog.messages == []
 
 
-@pytest.mark.parametrize("option", ["key", "unique"])
-@pytest.mark.parametrize(
-    ("value", "problem"),
-    [
-        (True, "of type bool, whose text is the same for every job"),
-        (b"17", "of type bytes, whose text includes the b and the quotes"),
-        (Order(), "of type Order, whose text has its address in memory"),
-        (Order().number, "of type method, whose text has its address in memory"),
-        ((1, Order()), "of type tuple, whose text has its address in memory"),
-    ],
-    ids=["True", "bytes", "object", "method", "tuple"],
-)
-def test_an_odd_value_is_refused(option, value, problem):
-    with pytest.raises(ValueError, match=f"{option} is {problem}"):
-        App().task(nothing).using(**{option: value})
+@pytest.mark.parametrize("use", TEXT_OF)
+def test_an_accepted_value_keeps_its_text(use):
+    texts = [TEXT_OF[use](App().task(nothing), value) for value, _ in ACCEPTED]
+
+    assert texts == [text for _, text in ACCEPTED]
 
 
-@pytest.mark.parametrize("value", [0, 17, "False", "<a at 0x1>", UUID(int=1), (1, "a")])
-def test_an_ordinary_value_counts_as_its_text(value):
-    assert App().task(nothing).using(key=value).key == str(value)
+def test_find_takes_what_once_takes(app):
+    task = app.task(nothing)
+
+    for value, text in ACCEPTED:
+        job = task.using(once=text).enqueue()
+        assert task.find(value).id == job.id
+
+
+@pytest.mark.parametrize("use", [*TEXT_OF, "find"])
+def test_any_other_value_is_refused(use):
+    text_of = TEXT_OF.get(use, lambda task, value: task.find(value))
+    advice = r"pass an ID or str\(value\); .* before its workers are upgraded"
+
+    for value, problem in REFUSED:
+        with pytest.raises(ValueError, match=f"{problem}.*: {advice}"):
+            text_of(App().task(nothing), value)
+    with pytest.raises(ValueError, match=r"of type bytes.* or value\.decode\(\)"):
+        text_of(App().task(nothing), b"17")
+
+
+@pytest.mark.parametrize("use", TEXT_OF)
+def test_true_is_refused_except_for_a_schedule(use):
+    task = App().task(name="t")(nothing)
+
+    if use.startswith("cron"):
+        assert TEXT_OF[use](task, True) == "t"
+    else:
+        with pytest.raises(ValueError, match="is True, which is the same for every"):
+            TEXT_OF[use](task, True)
+
+
+@pytest.mark.parametrize("value", [False, None])
+def test_a_lookup_needs_a_value(value):
+    task = App().task(nothing)
+
+    with pytest.raises(ValueError, match=f"once is {value}"):
+        task.find(value)
+    with pytest.raises(ValueError, match=f"key is {value}"):
+        task.app.key("default", value)
 
 
 @pytest.mark.parametrize("value", [True, b"17"])
@@ -60,7 +164,7 @@ def test_a_stored_odd_key_is_reached_by_its_text(app, client, value):
     app.set_up("default")
     client.xadd("default", {"task": "t", "key": str(value)})
 
-    with pytest.raises(ValueError, match="pass a string"):
+    with pytest.raises(ValueError, match="pass an ID"):
         app.key("default", value)
     assert app.key("default", str(value)).status().waiting == 1
 

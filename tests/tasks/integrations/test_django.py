@@ -542,8 +542,19 @@ def test_false_means_no_key_and_no_unique_value():
     assert (task.key, task.unique) == ("", "")
 
 
+@pytest.mark.parametrize("option", ["key", "unique"])
+def test_a_row_is_refused_as_a_key_or_unique_value(option):
+    class Customer:
+        def __str__(self):
+            return "Ann Example"
+
+    with pytest.raises(ValueError, match=f"{option} is of type Customer.*pass an ID"):
+        add.using(**{option: Customer()})
+    assert getattr(add.using(**{option: ("shop", 17)}), option) == "('shop', 17)"
+
+
 def test_true_is_refused_as_a_key_but_a_stored_record_may_have_it(client, worker):
-    with pytest.raises(ValueError, match="key is of type bool"):
+    with pytest.raises(ValueError, match="key is True"):
         add.using(key=True)
 
     result = add.enqueue(1)
@@ -629,6 +640,7 @@ def test_a_waiting_cron_job_absorbs_a_call(app, client, worker, sent, schedule):
         ({"task": f"{no_task.__module__}.no_task"}, "no_task is no task"),
         ({"task": add.module_path}, "has no arguments"),
         ({"queue_name": "mial"}, "mial"),
+        ({"unique": ["a"]}, "unique is of type list"),
     ],
 )
 def test_the_system_check_names_a_wrong_schedule(schedule, entry, named):

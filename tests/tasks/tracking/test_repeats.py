@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager, contextmanager
-from dataclasses import dataclass
-from uuid import UUID
 
 import pytest
 import redis
@@ -94,29 +92,3 @@ def test_hooks_get_the_real_id(app, echo, enqueue, kind):
 
     assert noted == [jobs[0].id] * 3
     assert [job.is_repeat for job in jobs] == [False, True, True]
-
-
-class Event: ...
-
-
-class Printed(Event):
-    def __str__(self):
-        return "order-17"
-
-
-@dataclass
-class Order:
-    number: int
-
-
-@pytest.mark.parametrize("name", [object(), Event()])
-def test_an_address_is_no_name(echo, name):
-    with pytest.raises(ValueError, match=r"such as an ID; .* its address"):
-        echo.using(once=name)
-    with pytest.raises(ValueError, match=r"such as an ID; .* its address"):
-        echo.find(name)
-
-
-@pytest.mark.parametrize("make", [Printed, lambda: Order(17), lambda: UUID(int=17)])
-def test_an_object_with_a_text_is_a_name(echo, make):
-    assert echo.using(once=make()).enqueue().id == echo.find(make()).id
