@@ -42,7 +42,7 @@ INTERNAL = {
         "relay_commands",
         "result_commands",
     },
-    "Task": {"gives_up", "is_async", "queue"},
+    "Task": {"declared", "gives_up", "is_async", "queue"},
     "Message": {"due_time", "fields", "read"},
     "Options": {"read"},
 }

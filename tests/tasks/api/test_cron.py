@@ -138,15 +138,17 @@ def test_schedules_share_a_unique_value_only_on_request(per, values):
         ("task", "@task:1:t:a", "de7595be14c0-"),
     ],
 )
-def test_siblings_keep_the_names_that_0_10_has_stored(per, label, id_prefix):
+@pytest.mark.parametrize("priority", [0, 50])
+def test_siblings_keep_the_names_that_0_10_has_stored(per, label, id_prefix, priority):
     app = App()
-    task = app.task(name="t")(nothing)
+    task = app.task(name="t")(nothing).using(priority=priority)
     for unique in "ab":
         app.cron(YEARLY, unique=unique, unique_per=per)(task)
 
     first, _ = app.queue("default").crons
     assert first.name == f"task:t {YEARLY} UTC '' '{label}'"
-    assert first.id_prefix == id_prefix
+    assert (first.id_prefix, first.priority) == (id_prefix, priority)
+    assert first.unique == ("a" if per == "queue" else "@task:1:t:a")
 
 
 @pytest.mark.parametrize("options", [{}, {"key": "a", "unique": "b"}])

@@ -49,7 +49,7 @@ def test_a_job_has_the_documented_fields(echo, client):
         "kwargs": '{"value":17}',
         "priority": "5",
         "key": "user-7",
-        "unique": "@task:4:echo:order-17",
+        "unique": "@task:4:echo@5:order-17",
     }
 
 

@@ -54,6 +54,35 @@ def test_another_language_can_write_the_same_unique_value(app, client):
 
 def test_unique_values_of_different_tasks_differ():
     assert unique_value("a:b", "c") != unique_value("a", "b:c")
+    assert unique_value("a", "c", 5) != unique_value("a@5", "c")
+
+
+@pytest.mark.parametrize(("own", "other"), [(0, 50), (0, -1), (5, 0)])
+def test_a_waiting_job_absorbs_only_those_of_its_priority(app, client, own, other):
+    task = app.task(priority=own)(send).using(unique="home")
+    priorities = None, other, own, other
+
+    ids = [task.using(priority=one).enqueue("ann").id for one in priorities]
+
+    assert ids[:2] == ids[2:]
+    stored = [int(fields.get("priority", 0)) for _, fields in client.xrange("default")]
+    assert stored == [own, other]
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({}, "@task:1:t:a"),
+        ({"priority": 5}, "@task:1:t:a"),
+        ({"priority": 50, "unique_per": "queue"}, "a"),
+        ({"priority": 50}, "@task:1:t@50:a"),
+        ({"priority": 0, "unique_per": "task"}, "@task:1:t@0:a"),
+    ],
+)
+def test_only_another_priority_changes_the_stored_unique_value(options, text):
+    task = App().task(name="t", priority=5)(send).using(unique="a", **options)
+
+    assert task.prepare("ann").message.unique == text
 
 
 def test_a_job_without_a_unique_value_has_no_twin():

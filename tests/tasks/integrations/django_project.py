@@ -103,6 +103,10 @@ async def hang():
     await asyncio.sleep(30)
 
 
+@tasks.task(priority=5)
+def urgent(): ...
+
+
 @tasks.task
 def job_id():
     return current_job().id

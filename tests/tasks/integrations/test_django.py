@@ -57,6 +57,7 @@ from .django_project import (
     tick,
     told_to_wait,
     unstorable,
+    urgent,
 )
 
 
@@ -612,6 +613,28 @@ def test_cron_jobs_have_results_and_signals(app, client, worker, sent, schedule)
         ("task_started", "RUNNING"),
         ("task_finished", "SUCCESSFUL"),
     ]
+
+
+def test_a_waiting_job_absorbs_only_those_of_its_priority(app, client, monkeypatch):
+    # The first use of the task, which registers it, has another priority.
+    monkeypatch.delitem(app.tasks, urgent.module_path, raising=False)
+    task = urgent.using(unique="a")
+
+    ids = [task.using(priority=one).enqueue().id for one in (0, None, 0, 5)]
+
+    assert ids[:2] == ids[2:]
+    prefix = f"@task:{len(urgent.module_path)}:{urgent.module_path}"
+    stored = [fields["unique"] for _, fields in client.xrange("default")]
+    assert stored == [f"{prefix}@0:a", f"{prefix}:a"]
+
+
+def test_the_priority_of_a_schedule_leaves_its_unique_value(app, schedule):
+    path = urgent.module_path
+    schedule([{"task": path, "line": "@daily", "unique": "a", "priority": 50}])
+    app.add_schedules()
+
+    (cron,) = app.queue("default").crons
+    assert (cron.unique, cron.priority) == (f"@task:{len(path)}:{path}:a", 50)
 
 
 def test_a_waiting_cron_job_absorbs_a_call(app, client, worker, sent, schedule):

@@ -23,3 +23,16 @@ def test_another_task_absorbs_a_row_only_on_request(  # noqa: PLR0913, PLR0917
     assert (relay.move(reader), shop.rows) == (3, 0)
     assert [fields["task"] for fields in entries(client)] == tasks
     assert caplog.messages == []
+
+
+def test_only_a_job_of_the_same_priority_absorbs_a_row(
+    app, shop, relay, reader, client
+):
+    task = app.task(name="mail")(lambda: None).using(unique="order-17")
+    task.enqueue()
+    shop.commit(
+        lambda c: [task.using(connection=c, priority=x).prepare() for x in (0, 50, 50)]
+    )
+
+    assert (relay.move(reader), shop.rows) == (3, 0)
+    assert [fields.get("priority") for fields in entries(client)] == [None, "50"]
