@@ -239,11 +239,14 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
         Args:
             name: The signal's name, of 1 to 200 characters.
             value: What ``wait_for`` returns: any value that pydantic can write as JSON.
-                If it does not fit the wait's type, the worker logs and drops it.
+                If it does not fit the wait's type, the worker logs and drops it. A
+                model arrives with the same values. Of the fields that were not set,
+                only those that are ``None`` stay unset.
 
         Raises:
             ValueError: The name is empty or too long.
-            SerializationError: The value cannot be written as JSON.
+            SerializationError: The value cannot be written as JSON, or holds a secret
+                such as a ``SecretStr``, or a model that would not arrive unchanged.
         """
         if not is_name(name):
             msg = f"a signal's name is {name!r:.300}: pass 1 to {NAME_MAX} characters"
