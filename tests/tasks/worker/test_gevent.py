@@ -68,6 +68,23 @@ def test_a_preloaded_async_task_runs_after_a_warning(start_shop, client):
     assert worker.log.count(WARNING) == 1
 
 
+@pytest.mark.parametrize("options", ["", "thread=False"])
+def test_a_preloaded_async_task_can_look_up_names(start_shop, client, options):
+    code = f"""
+monkey.patch_all({options})
+import asyncio
+@app.task(name="look_up")
+async def look_up() -> None:
+    for _ in range(2):
+        assert await asyncio.get_running_loop().getaddrinfo("127.0.0.1", 80)
+"""
+    worker = start_shop(code, "--preload")
+
+    client.xadd("default", {"task": "look_up"})
+
+    until(lambda: "attempt 1 done" in worker.log)
+
+
 def test_a_patch_in_a_job_is_named_before_the_next_job_hangs(start_shop, client):
     code = """
 import time

@@ -16,6 +16,7 @@ from traceback import walk_stack
 from typing import Any
 
 from felixresp.tasks.execution import Run
+from felixresp.tasks.worker.child.lookups import LookupThreads, is_lookup
 
 # How many threads timed-out jobs may leave running before the process is recycled.
 _STUCK_MAX = 4
@@ -25,6 +26,7 @@ _Owner = Callable[[], Run | None]  # Returns the job whose code is calling.
 class Offloaded:
     def __init__(self, loop: Any, slots: int, owner: _Owner) -> None:
         self._calls: dict[Future[Any], Run] = {}
+        self._lookup_threads = LookupThreads(slots)
         self._owner = owner
         self.track(loop, owner)
         if not _default_executor(loop):  # A start hook may set one.
@@ -42,6 +44,10 @@ class Offloaded:
         run_in_executor, set_default = loop.run_in_executor, loop.set_default_executor
 
         def submit(executor: Executor | None, func: Any, *args: Any) -> Any:
+            if is_lookup(func, args):
+                threads = executor or self._lookup_threads
+                return asyncio.wrap_future(threads.submit(func, *args), loop=loop)
+
             run, executor = owner(), executor or _default_executor(loop)
             if run is None or executor is None:
                 return run_in_executor(executor, func, *args)
@@ -76,15 +82,18 @@ def _default_executor(loop: Any) -> Executor | None:
 
 
 def _anyio_contexts() -> list[Context]:
-    """Return the context of each call that runs in a thread of anyio.
+    """Return the context of each call that runs in a thread of anyio, except lookups.
 
     anyio uses no executor, so only the stacks of its threads show these calls.
     """
-    contexts = [
-        frame.f_locals.get("context")
+    calls = [
+        frame.f_locals
         for top in sys._current_frames().values()
         for frame, _ in walk_stack(top)
         if frame.f_globals.get("__name__") == "anyio._backends._asyncio"
+    ]
+    contexts = [
+        call.get("context") for call in calls if not is_lookup(call.get("func"), ())
     ]
     return [one for one in contexts if isinstance(one, Context)]
 
