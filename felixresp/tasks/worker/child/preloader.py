@@ -78,6 +78,7 @@ class _Preloaded:
     def separate_fork(self) -> None:
         """Give a new fork what it would have if it had imported the application."""
         self._connections.disconnect()
+        concurrency.separate_multiprocessing()
         self.temporary_files.keep()
         files.separate_read_positions()
         self._generators.reseed_global()
@@ -127,6 +128,7 @@ def _fork_on_request(requests: socket.socket, preloaded: _Preloaded) -> list[int
     # The supervisor also closes the socket to replace this process, while forks run.
     if request == ipc.FORKS_ENDED:
         preloaded.temporary_files.delete()
+        concurrency.end_multiprocessing()
     os._exit(0)
 
 

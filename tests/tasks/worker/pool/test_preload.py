@@ -25,6 +25,11 @@ import os, socket, threading, time
 from tests.tasks.worker.sample import _began, app
 _began("imported")
 """
+POOLS = """
+import multiprocessing
+from concurrent.futures import ProcessPoolExecutor
+from tests.support.children import children
+"""
 
 
 @pytest.fixture
@@ -139,11 +144,76 @@ def test_a_connection_that_the_import_leaves_is_refused(preload, tmp_path, famil
 
 
 @slow
-def test_a_process_pool_that_the_import_creates_is_refused(preload):
-    worker = preload("import concurrent.futures as f; pool = f.ProcessPoolExecutor()")
+@pytest.mark.parametrize("kind", ["ProcessPoolExecutor", "multiprocessing.Pool"])
+def test_a_process_pool_that_the_import_leaves_open_is_refused(preload, kind):
+    worker = preload(f"{POOLS}pool = {kind}(1)")
 
     assert worker.process.wait(WAIT_S) == 1
-    assert "has created a ProcessPoolExecutor" in worker.log
+    assert f"has created a {kind}," in worker.log
+
+
+@slow
+def test_a_pool_of_threads_is_not_taken_for_one_of_processes(preload):
+    preload("import multiprocessing.pool; pool = multiprocessing.pool.ThreadPool(1)")
+
+    assert sample.add.enqueue(1, 2).result(WAIT_S) == 3
+
+
+@slow
+@pytest.mark.parametrize("method", ["forkserver", "spawn"])
+def test_each_fork_can_use_pools_after_the_import_has(preload, tmp_path, method):
+    code = f"""{POOLS}
+multiprocessing.set_start_method({method!r})
+def use_pools():
+    with ProcessPoolExecutor(1) as executor, multiprocessing.Pool(1) as pool:
+        assert executor.submit(abs, -1).result() == pool.apply(abs, [-1]) == 1
+    with multiprocessing.Manager() as manager:
+        assert manager.list([1]).pop() == 1
+    print(multiprocessing.util.get_temp_dir(), file=open("folders", "a"), flush=True)
+    print(*children(os.getpid()), file=open("helpers", "a"), flush=True)
+    _began("used")
+    return executor, pool
+closed_pools = use_pools()
+@app.task(name="use_pools")
+def use_pools_again() -> None:
+    use_pools()
+"""
+    worker = preload(code, "--processes=1", "--max-jobs=1")
+
+    for _ in range(2):
+        call("use_pools")
+
+    until(lambda: len(set(worker.pids("used"))) == 3)
+    assert worker.stop() == 0
+    until(lambda: all(map(has_ended, worker.pids("helpers"))))
+    assert not any(map(os.path.exists, (tmp_path / "folders").read_text().split()))
+    assert "Traceback" not in worker.log
+    assert "leaked" not in worker.log
+
+
+@slow
+def test_the_imports_processes_outlive_each_fork_but_not_the_worker(preload):
+    code = f"""{POOLS}
+manager = multiprocessing.Manager()
+jobs = manager.list()
+daemon = multiprocessing.Process(target=time.sleep, args=[1000], daemon=True)
+daemon.start()
+print(daemon.pid, manager._process.pid, file=open("helpers", "a"), flush=True)
+@app.task(name="count")
+def count() -> None:
+    jobs.append(1)
+    print(len(jobs), file=open("counts", "a"), flush=True)
+"""
+    worker = preload(code, "--processes=1", "--concurrency=1", "--max-jobs=1")
+
+    for _ in range(3):
+        call("count")
+
+    until(lambda: worker.pids("counts") == [1, 2, 3])
+    assert not any(map(has_ended, worker.pids("helpers")))
+    assert worker.stop() == 0
+    until(lambda: all(map(has_ended, worker.pids("helpers"))))
+    assert "Traceback" not in worker.log
 
 
 @slow
