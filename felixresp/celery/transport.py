@@ -32,7 +32,7 @@ from felixresp.celery.entries import (
 from felixresp.celery.pools import is_shutting_down
 from felixresp.celery.postponed import Postponed, unless_shard_down
 from felixresp.celery.streams import Streams, consumer_name, is_missing
-from felixresp.worker.client import is_full
+from felixresp.worker.client import is_full, with_tls_defaults
 
 _POLL_COUNT_MAX = 100
 _PAUSED_WAIT_S = 0.05
@@ -407,6 +407,12 @@ class Transport(redis.Transport):
     driver_name = "felixresp"
     implements = redis.Transport.implements.extend(batch_publish=False)
 
+    def __init__(self, client: Any, **kwargs: Any) -> None:
+        # kombu uses TLS whenever it has options for it, whatever the URL's scheme.
+        if client.ssl and isinstance(client.ssl, dict):
+            client.ssl = with_tls_defaults(client.ssl)
+        super().__init__(client, **kwargs)
+
     def drain_events(self, connection: Any, timeout: float | None = None) -> Any:
         """Wait for messages, but briefly in a pause or while all slots are full.
 
@@ -431,7 +437,5 @@ class TLSTransport(Transport):
     def __init__(self, client: Any, **kwargs: Any) -> None:
         given = client.ssl if isinstance(client.ssl, dict) else {}
         options = {name: value for name, value in given.items() if value is not None}
-        mode = options.setdefault("ssl_cert_reqs", ssl.CERT_REQUIRED)
-        options.setdefault("ssl_check_hostname", mode not in (ssl.CERT_NONE, "none"))
-        client.ssl = options
+        client.ssl = {"ssl_cert_reqs": ssl.CERT_REQUIRED} | options
         super().__init__(client, **kwargs)

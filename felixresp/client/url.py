@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import ssl
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import reduce
 from operator import or_
@@ -244,13 +244,15 @@ def _set_tls_option(
         case "ssl_ciphers":
             context.set_ciphers(value)
         case "ssl_include_verify_flags":
-            context.verify_flags |= _verify_flags(value)
+            context.verify_flags |= verify_flags(value)
         case "ssl_exclude_verify_flags":
-            context.verify_flags &= ~_verify_flags(value)
+            context.verify_flags &= ~verify_flags(value)
         case _:
             pass
 
 
-def _verify_flags(names: str) -> ssl.VerifyFlags:
-    flags = {ssl.VerifyFlags[name] for name in re.findall(r"\w+", names)}
-    return reduce(or_, flags, ssl.VERIFY_DEFAULT)
+def verify_flags(flags: str | Iterable[ssl.VerifyFlags] | None) -> ssl.VerifyFlags:
+    """Combine the flags of an option: a list, or their names as a URL has them."""
+    if isinstance(flags, str):
+        flags = [ssl.VerifyFlags[name] for name in re.findall(r"\w+", flags)]
+    return reduce(or_, flags or (), ssl.VERIFY_DEFAULT)

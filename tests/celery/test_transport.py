@@ -19,7 +19,7 @@ from felixresp.tasks import App
 from felixresp.tools.display.task_calls import task_call
 from tests.celery.running import SHORT_GRACE
 from tests.storage.postgresql.proxy import Proxy
-from tests.support.certificates import Authority
+from tests.support.certificates import CAN_RELAX_RULES, Authority
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
 
@@ -450,9 +450,29 @@ def test_a_lost_ack_is_sent_again(shop, server):
     assert len(poll()) == 1
 
 
+@pytest.mark.slow(everywhere=True)
+@pytest.mark.parametrize("scheme", ["felixresp", "felixresps"])
+def test_tls_options_are_completed_for_both_schemes(shop, tmp_path, scheme):
+    authority, port = Authority(tmp_path, is_strict=not CAN_RELAX_RULES), free_port()
+    flags = *authority.flags(authority.issue("server")), f"--tls-port={port}"
+    flags += ("--tls-auth-clients=no",)
+    shop.enter_context(ServerProcess.start(tmp_path / "tls", *flags))
+    url = f"{scheme}://{HOST}:{port}?ssl_ca_certs={authority.file}"
+    refused = {url.replace(HOST, "localhost"): "Hostname mismatch"}
+    if CAN_RELAX_RULES:
+        refused[f"{url}&ssl_include_verify_flags=VERIFY_X509_STRICT"] = "key usage"
+
+    connection = connect(shop, url)
+    assert connection.default_channel.client.ping()
+    assert shop.enter_context(connection.clone()).default_channel.client.ping()
+    for bad, why in refused.items():
+        with pytest.raises(OperationalError, match=why):
+            connect(shop, bad).ensure_connection(max_retries=0)
+
+
 @pytest.mark.slow
 def test_tls_verifies_the_server_and_a_password_is_sent(shop, tmp_path):
-    authority, port = Authority(tmp_path), free_port()
+    authority, port = Authority(tmp_path, is_strict=not CAN_RELAX_RULES), free_port()
     flags = *authority.flags(authority.issue("server")), f"--tls-port={port}"
     flags += "--tls-auth-clients=no", "--requirepass=se/cret"
     shop.enter_context(ServerProcess.start(tmp_path / "tls", *flags))
@@ -463,6 +483,7 @@ def test_tls_verifies_the_server_and_a_password_is_sent(shop, tmp_path):
 
     for bad, why in (
         (url, "certificate verify failed"),
+        (f"{url}?ssl_ca_certs={Authority(tmp_path, 'other').file}", "verify failed"),
         (f"{url}?{trust}".replace(HOST, "localhost"), "Hostname mismatch"),
         (f"{url}?{trust}".replace("se%2F", ""), "invalid username-password"),
     ):

@@ -8,11 +8,15 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
+import redis
+
 from felixresp.server.tls.session import TLSSession
 from tests.support.needs import require
 from tests.support.server_process import HOST
 
 _KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
+# Older releases of redis-py cannot turn off Python's strict rules for certificates.
+CAN_RELAX_RULES = int(redis.__version__.split(".")[0]) >= 7
 
 
 class Identity(NamedTuple):
@@ -21,13 +25,15 @@ class Identity(NamedTuple):
 
 
 class Authority:
-    def __init__(self, directory: Path, name: str = "authority") -> None:
+    def __init__(
+        self, directory: Path, name: str = "authority", *, is_strict: bool = True
+    ) -> None:
+        """Python's strict rules refuse an authority that is not ``is_strict``."""
         self._directory = directory
         self.file, self._key = directory / f"{name}.crt", directory / f"{name}.key"
         files = "-keyout", self._key, "-out", self.file
-        # Python refuses an authority without keyUsage.
-        subject = "-subj", f"/CN={name}", "-addext", "keyUsage=critical,keyCertSign"
-        run_openssl("req", "-x509", *_KEY, *files, *subject)
+        usage = ("-addext", "keyUsage=critical,keyCertSign") if is_strict else ()
+        run_openssl("req", "-x509", *_KEY, *files, "-subj", f"/CN={name}", *usage)
 
     def issue(self, name: str, *, for_clients: bool = True) -> Identity:
         """Files with these names are replaced."""
