@@ -11,9 +11,10 @@ import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from contextvars import Context
 from functools import partial
 from typing import Any
+
+from felixresp.tasks.steps.concurrency import called_function
 
 # A lookup can outlast its job many times over, while the slot's next jobs start theirs.
 _THREADS_PER_SLOT = 4
@@ -82,12 +83,7 @@ def is_lookup(func: object, args: Sequence[object]) -> bool:
     A function that makes a lookup among other things does not count: it may send its
     request as soon as the answer comes.
     """
-    if isinstance(func, partial):
-        return is_lookup(func.func, (*func.args, *args))
-    # to_thread passes its function to the method run of a context.
-    if args and isinstance(getattr(func, "__self__", None), Context):
-        return is_lookup(args[0], args[1:])
-
+    func = called_function(func, args)
     # A library for tracing or caching may have replaced a function of the module.
     return getattr(func, "__func__", None) is _DEBUG_LOOKUP or any(
         func is original or func is getattr(socket, name)
