@@ -68,6 +68,7 @@ class Cleanups:
             elif passing := [
                 failure
                 for failure in filter(self._may_be_retried, self._tracker.seen(caught))
+                if failure.step not in outer_steps  # Such a step is running again.
                 if failure not in handled or caught.clause in self.clauses_of(failure)
             ]:
                 is_repeated = self._note(step, caught.clause, passing, outer_steps)

@@ -403,6 +403,22 @@ def test_a_step_that_swallows_the_failure_ends_its_work(run, shop, policy):
     assert shop.effects == ["unlock", "ship"]
 
 
+@pytest.mark.parametrize("policy", ["final", "retry"])
+def test_a_step_that_fails_for_good_ends_the_work_within_it(run, shop, policy):
+    def careless() -> None:
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(plain, shop)
+        raise KeyError
+
+    def flow(shop):
+        with suppress(KeyError):
+            current_job().step("outer", careless)
+        shop.do("tell")
+
+    assert run(flow, failed_steps=policy) == ["done"]
+    assert sorted(shop.effects) == ["tell", "unlock"]
+
+
 @pytest.mark.parametrize("flow", [plain, shielded])
 def test_a_hook_that_swallows_the_failure_ends_the_work(app, run, shop, flow):
     @app.around_run
