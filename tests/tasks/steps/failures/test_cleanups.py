@@ -422,6 +422,7 @@ def test_a_step_that_fails_for_good_ends_the_work_within_it(run, shop, policy):
 @pytest.mark.parametrize("flow", [plain, shielded])
 def test_a_hook_that_swallows_the_failure_ends_the_work(app, run, shop, flow):
     @app.around_run
+    @contextmanager
     def swallow(_):
         with suppress(Declined):
             yield
