@@ -10,7 +10,7 @@ import asyncio
 import dis
 import sys
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -25,13 +25,11 @@ from felixresp.tasks.steps.failures.clauses import is_library, stack_of
 type _Names = tuple[tuple[str, str], ...]
 
 
-def load_caught_classes(callers: list[Caller]) -> None:
-    """Evaluate the names in the ``except`` clauses of the code that leads to a step.
-
-    ``callers`` are the step's own, and those that have started it.
-    """
+def load_caught_classes(starters: Iterable[object]) -> None:
+    """Evaluate the names in the ``except`` clauses of the code that leads to a step:
+    of the calling functions, and of those that have started their branch."""
     frames = list(stack_of(sys._getframe()))
-    for starter in callers[1:]:
+    for starter in starters:
         frames += _frames_of(starter)
 
     for frame in frames:
@@ -41,16 +39,16 @@ def load_caught_classes(callers: list[Caller]) -> None:
                     eval(name, frame.f_globals, frame.f_locals)
 
 
-def _frames_of(caller: Caller) -> Iterator[FrameType]:
-    """Yield the frames of an asyncio task or a thread that is not the current one."""
-    if isinstance(caller, asyncio.Task):
-        awaited: Any = caller.get_coro()
-        while frame := getattr(awaited, "cr_frame", None):
-            yield frame
-            awaited = awaited.cr_await
-    else:
-        thread = caller if isinstance(caller, threading.Thread) else caller.thread
-        yield from stack_of(sys._current_frames().get((thread and thread.ident) or 0))
+def _frames_of(starter: object) -> Iterator[FrameType]:
+    """Yield the frames of an asyncio task, a coroutine, a thread or a pool's call."""
+    awaited: Any = starter.get_coro() if isinstance(starter, asyncio.Task) else starter
+    while frame := getattr(awaited, "cr_frame", None):
+        yield frame
+        awaited = awaited.cr_await
+
+    thread = getattr(starter, "thread", starter)
+    if isinstance(thread, threading.Thread) and thread.ident:
+        yield from stack_of(sys._current_frames().get(thread.ident))
 
 
 @lru_cache(1024)
@@ -74,6 +72,7 @@ def _caught_names(code: CodeType) -> list[str]:
 class _Replayed:
     step: str
     classes: set[type]  # Those that were loaded at the replay.
+    was_missing: bool  # Whether none of them was the exception's own.
     callers: set[Caller] = field(default_factory=set)
 
 
@@ -89,16 +88,23 @@ class LateClasses:
     def watch(self, step: str, data: Mapping[str, Any], callers: list[Caller]) -> None:
         """Note that the stored data of an exception is about to be replayed."""
         names = tuple(map(tuple, data["class"]))
-        replayed = self._replayed.setdefault(names, _Replayed(step, _loaded(names)))
-        replayed.callers.update(callers)
+        is_missing = not loaded_classes(names, Exception)
+        new = _Replayed(step, _loaded(names), is_missing)
+        self._replayed.setdefault(names, new).callers.update(callers)
 
         _, members = data.get("group", ("", ()))
         for member in members:
             self.watch(step, member, callers)
 
-    def check(self) -> None:
-        """Raise StepError if a class has appeared."""
+    def check(self, *, is_on_known_path: bool = False) -> None:
+        """Raise StepError if a class has appeared.
+
+        The run is on a known path if an earlier run has begun its next step too.
+        """
         for names, replayed in self._replayed.copy().items():
+            # Other jobs may make a class anew all the time, as with each boto3 session.
+            if is_on_known_path and not replayed.was_missing:
+                continue
             if appeared := _loaded(names) - replayed.classes:
                 name = min(f"{one.__module__}.{one.__qualname__}" for one in appeared)
                 msg = (
@@ -109,10 +115,13 @@ class LateClasses:
                 )
                 raise StepError(msg)
 
-    def forget(self, caller: Caller) -> None:
-        """Stop watching the failures that have reached this caller."""
+    def note_step(self, caller: Caller, *, is_replayed_handler: bool) -> None:
+        """Stop watching the failures that have reached this caller, since a step's
+        function or unrelated code may load their classes. Only a missing class is
+        watched on, while a handler replays its steps."""
         for names, replayed in self._replayed.copy().items():
-            if caller in replayed.callers:
+            is_kept = is_replayed_handler and replayed.was_missing
+            if caller in replayed.callers and not is_kept:
                 self._replayed.pop(names, None)
 
 

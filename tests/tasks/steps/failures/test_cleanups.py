@@ -456,6 +456,29 @@ def test_with_retry_going_on_does_not_end_the_work(run, shop, raises, effects):
     assert (run(flow, failed_steps="retry")[-1], shop.effects) == ("done", effects)
 
 
+@pytest.mark.parametrize("is_own_error", [False, True])
+@pytest.mark.parametrize("failures", [1, FOR_EVER])
+def test_with_retry_a_lock_outlasts_many_failures(run, shop, failures, is_own_error):
+    def flow(shop):
+        errors = []
+        with locked(shop):
+            for name in names:
+                try:
+                    shop.do(name)
+                except Declined as error:
+                    errors.append(error)
+            if errors:
+                raise KeyError if is_own_error else errors[0]
+
+    names = list(map(str, range(120)))
+    shop.failures.update(dict.fromkeys(names, failures))
+
+    outcomes = run(flow, failed_steps="retry", max_attempts=2)
+
+    assert outcomes[-1] == ("done" if failures == 1 else "dead")
+    assert shop.effects == [*(names if failures == 1 else []), "unlock"]
+
+
 def test_a_step_that_is_called_again_keeps_its_lock(run, shop):
     def flow(shop):
         with suppress(Declined):
@@ -607,6 +630,29 @@ def test_a_cleanup_has_attempts_of_its_own(run, shop, failures, effects):
     assert (shop.effects, shop.failures["charge"]) == (effects, FOR_EVER + 1 - 3)
 
 
+def unlocking_two(shop):
+    with ExitStack() as stack:
+        stack.callback(shop.do, "close")
+        stack.callback(shop.do, "unlock")
+        shop.do("charge")
+
+
+async def unlocking_two_in_a_loop(shop):
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(shop.ado, "close")
+        stack.push_async_callback(shop.ado, "unlock")
+        await shop.ado("charge")
+
+
+@pytest.mark.parametrize("flow", [unlocking_two, unlocking_two_in_a_loop])
+@pytest.mark.parametrize("work", [["charge"], []])
+def test_a_callback_of_an_exit_stack_is_retried(run, shop, flow, work):
+    shop.failures.update(charge=-1 if work else FOR_EVER, unlock=1)
+
+    assert run(flow, max_attempts=2)[-1] == ("done" if work else "dead")
+    assert shop.effects == [*work, "unlock", "close"]
+
+
 def test_an_outer_cleanup_follows_one_that_has_failed_for_good(run, shop):
     def flow(shop):
         try:
@@ -739,7 +785,7 @@ def test_ignore_undo_keeps_a_failure_that_newer_code_has_handled(
     )
 
 
-def test_ignore_undo_keeps_the_failure_of_a_child(app, run, shop, ignore_undo):
+def test_ignore_undo_keeps_the_failure_of_a_child(app, run, shop, queues, ignore_undo):
     child = app.task(name="child", queue="bank", max_attempts=1)(shop.effect)
 
     def flow(shop):
@@ -748,6 +794,7 @@ def test_ignore_undo_keeps_the_failure_of_a_child(app, run, shop, ignore_undo):
 
     assert run(flow) == ["dead"]
     assert (ignore_undo(), shop.effects) == (["dead"], ["unlock"])
+    assert "--ignore-undo" not in queues.dead()[0]["reason"]
 
 
 def test_ignore_undo_calls_a_step_again_that_has_timed_out(run, shop, ignore_undo):

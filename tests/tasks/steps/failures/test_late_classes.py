@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import types
 from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
 from types import SimpleNamespace
@@ -10,6 +11,7 @@ from uuid import uuid4
 import pytest
 
 from felixresp.tasks import current_job
+from felixresp.tasks.execution import Run
 
 
 @pytest.fixture
@@ -158,6 +160,42 @@ def test_a_client_that_the_task_creates_makes_its_class_in_time(run, shop):
         except Exception:
             shop.do("invoice")
         current_job().sleep("pause", 60)
+
+    assert (run(flow), shop.effects) == (["done"], ["cancel"])
+
+
+def test_a_branch_finds_the_except_of_a_task_that_the_worker_drives(
+    run, shop, monkeypatch
+):
+    @types.coroutine
+    def drive(run):  # Like the worker's watchdog, this hides the task's frames.
+        return (yield from acall(run).__await__())
+
+    async def flow(shop):
+        client = Client()
+        try:
+            await asyncio.to_thread(current_job().step, "get", client.get)
+        except client.exceptions.NoSuchKey:
+            await shop.ado("cancel")
+        await current_job().asleep("pause", 60)
+
+    acall = Run.acall
+    monkeypatch.setattr(Run, "acall", drive)
+
+    assert (run(flow), shop.effects) == (["done"], ["cancel"])
+
+
+def test_the_class_of_another_jobs_client_stops_nothing(run, shop):
+    def flow(shop):
+        clients.append(client := Client())
+        try:
+            current_job().step("get", client.get)
+        except Exception:
+            clients.append(Client().exceptions)
+            shop.do("cancel")
+            current_job().sleep("pause", 60)
+
+    clients = []
 
     assert (run(flow), shop.effects) == (["done"], ["cancel"])
 
