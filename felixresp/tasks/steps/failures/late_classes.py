@@ -52,8 +52,8 @@ def _frames_of(starter: object) -> Iterator[FrameType]:
 
 
 @lru_cache(1024)
-def _caught_names(code: CodeType) -> list[str]:
-    """Return the dotted names that the code's ``except`` clauses match against."""
+def _caught_names(code: CodeType) -> list[CodeType]:
+    """Compile the dotted names that the code's ``except`` clauses match against."""
     caught: list[str] = []
     names: list[str] = []  # Those that the latest instructions have loaded.
     for one in dis.get_instructions(code):
@@ -65,7 +65,7 @@ def _caught_names(code: CodeType) -> list[str]:
         elif one.opname not in ("BUILD_TUPLE", "EXTENDED_ARG"):
             caught += names if one.opname.endswith("_MATCH") else []
             names = []
-    return caught
+    return [compile(name, "<except>", "eval") for name in caught]
 
 
 @dataclass(slots=True)
