@@ -21,7 +21,7 @@ class StepNames:
         # The steps' names, in the order of their calls.
         self.used: dict[str, None] = {}
         self._nested: dict[str, list[str]] = defaultdict(list)  # By the outer step.
-        self._outer: dict[str, str] = {}  # The reverse.
+        self._outer: dict[str, str] = {}  # Each nested step's outer step.
         # The steps that may be called again, with their callers, and the reverse.
         self._callers: dict[str, Caller] = {}
         self._raised: dict[Caller, str] = {}

@@ -50,7 +50,9 @@ class Cleanups:
         self._tracker = tracker
         self._is_retried = is_retried  # Whether ``failed_steps="retry"`` applies.
         self._waiting: dict[str, _Waiting] = {}  # By the failed step.
-        self._outer_steps: set[str] = set()  # Those of all, for a quick test.
+        # The outer steps of all waiting cleanups. Without this set, each step's end
+        # would search every waiting failure.
+        self._outer_steps: set[str] = set()
         # The exceptions that were raised again, each with its traceback before that.
         self._tracebacks: list[tuple[BaseException, TracebackType]] = []
 
@@ -58,7 +60,7 @@ class Cleanups:
         return bool(self._waiting)
 
     def skip(self, step: str, stack: list[Caught], outer_steps: list[str]) -> None:
-        """If the step is in a cleanup that must wait, raise that one's exception."""
+        """If the step is in a cleanup that must wait, raise the passing exception."""
         # An ``except`` within a cleanup handles its failure, as in a contextmanager,
         # unless it has only caught what this method has raised.
         handled: set[StepFailure] = set()
@@ -68,7 +70,8 @@ class Cleanups:
             elif passing := [
                 failure
                 for failure in filter(self._may_be_retried, self._tracker.seen(caught))
-                if failure.step not in outer_steps  # Such a step is running again.
+                # A failed step that encloses this one has been called again.
+                if failure.step not in outer_steps
                 if failure not in handled or caught.clause in self.clauses_of(failure)
             ]:
                 is_repeated = self._note(step, caught.clause, passing, outer_steps)
@@ -99,7 +102,7 @@ class Cleanups:
     def _note(
         self, step: str, clause: Clause, failures: list[StepFailure], outer: list[str]
     ) -> bool:
-        """Note that the step waits, and tell whether it did so for all of these."""
+        """Note that the step waits, and tell whether it did so before."""
         self._outer_steps.update(outer)
         is_repeated = True
         for failure in failures:

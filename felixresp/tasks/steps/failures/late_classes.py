@@ -55,7 +55,7 @@ def _frames_of(starter: object) -> Iterator[FrameType]:
 def _caught_names(code: CodeType) -> list[CodeType]:
     """Compile the dotted names that the code's ``except`` clauses match against."""
     caught: list[str] = []
-    names: list[str] = []  # Those that the latest instructions have loaded.
+    names: list[str] = []  # The names that the latest instructions have loaded.
     for one in dis.get_instructions(code):
         if one.opname == "LOAD_ATTR" and names:
             names[-1] += f".{one.argval}"
@@ -71,8 +71,8 @@ def _caught_names(code: CodeType) -> list[CodeType]:
 @dataclass(slots=True)
 class _Replayed:
     step: str
-    classes: set[type]  # Those that were loaded at the replay.
-    was_missing: bool  # Whether none of them was the exception's own.
+    classes: set[type]  # The matching classes that were loaded at the replay.
+    was_missing: bool  # Whether the exception's own class was not loaded then.
     callers: set[Caller] = field(default_factory=set)
 
 
@@ -88,9 +88,11 @@ class LateClasses:
     def watch(self, step: str, data: Mapping[str, Any], callers: list[Caller]) -> None:
         """Note that the stored data of an exception is about to be replayed."""
         names = tuple(map(tuple, data["class"]))
-        is_missing = not loaded_classes(names, Exception)
-        new = _Replayed(step, _loaded(names), is_missing)
-        self._replayed.setdefault(names, new).callers.update(callers)
+        if not (replayed := self._replayed.get(names)):
+            is_missing = not loaded_classes(names, Exception)
+            new = _Replayed(step, _loaded(names), is_missing)
+            replayed = self._replayed.setdefault(names, new)
+        replayed.callers.update(callers)
 
         _, members = data.get("group", ("", ()))
         for member in members:
@@ -117,8 +119,8 @@ class LateClasses:
 
     def note_step(self, caller: Caller, *, is_replayed_handler: bool) -> None:
         """Stop watching the failures that have reached this caller, since a step's
-        function or unrelated code may load their classes. Only a missing class is
-        watched on, while a handler replays its steps."""
+        function or unrelated code may load their classes. While a handler replays its
+        steps, keep watching for a class that was missing."""
         for names, replayed in self._replayed.copy().items():
             is_kept = is_replayed_handler and replayed.was_missing
             if caller in replayed.callers and not is_kept:
