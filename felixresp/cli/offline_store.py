@@ -15,6 +15,7 @@ from felixresp.storage.base import StoreError, TakenOver, TargetCheck
 from felixresp.storage.checkpoint.image import Reader
 from felixresp.storage.checkpoint.missing_payloads import describe_missing
 from felixresp.storage.filling import checkpoint, fill_store
+from felixresp.storage.local.damage.file_errors import require_directory
 from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import CheckpointedStore, choose_store, is_url
 from felixresp.system.transfer_report import TransferReport
@@ -68,9 +69,8 @@ def open_store(
     check_target: TargetCheck | None = None,
 ) -> tuple[CheckpointedStore, Keyspace]:
     """Open and load a store. Without a ``shard``, raises Sharded if it has several."""
-    if must_exist and not is_url(location) and not Path(location).is_dir():
-        msg = f"there is no directory {location}"
-        raise StoreError(msg)
+    if must_exist and not is_url(location):
+        require_directory(Path(location))
 
     settings = settings_for(location, store_allow)
     store, keyspace = choose_store(settings, shard), Keyspace(settings)

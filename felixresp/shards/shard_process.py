@@ -21,7 +21,7 @@ from felixresp.server.net.event_loop import Loop
 from felixresp.server.server import Server
 from felixresp.shard_map import OwnShard
 from felixresp.shards.child import DATA_UNUSABLE, SAVED, Child
-from felixresp.storage.base import Misplaced
+from felixresp.storage.base import Misplaced, StoreError
 from felixresp.storage.local.shards.shard_file import has_map, shard_directory
 from felixresp.storage.local.shards.shard_identity import (
     has_data,
@@ -73,17 +73,17 @@ async def _serve(child: Child, shard: OwnShard) -> None:
 def _folder(directory: Path, shard: OwnShard) -> Path:
     """Return the shard's folder, and note whether a split allows it to drop keys.
     Raises StartError."""
-    folder = shard_directory(directory, shard.id)
-    # A restarted shard must not start empty because its volume is gone. Without a map,
-    # only the supervisor knows that the directory has had data.
-    if RESTARTED in os.environ and not (has_map(directory) or has_data(directory)):
-        msg = f"{directory} has no data any more; mount its volume, or put it back"
-        raise app.StartError(msg)
-
     try:
+        folder = shard_directory(directory, shard.id)
+        # A restarted shard must not start empty because its volume is gone. Without a
+        # map, only the supervisor knows that the directory has had data.
+        if RESTARTED in os.environ and not (has_map(directory) or has_data(directory)):
+            msg = f"{directory} has no data any more; mount its volume, or put it back"
+            raise app.StartError(msg)
         identity = read_identity(folder)
-    except Misplaced as error:
+    except StoreError as error:
         raise app.StartError(str(error)) from None
+
     shard.narrowed = identity is not None and identity.narrowed
     return folder
 

@@ -17,7 +17,7 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import RED, Terminal
 from felixresp.config import Settings
 from felixresp.shard_map import DATABASE_SLOTS, Process, Shard
-from felixresp.storage.base import StoreError
+from felixresp.storage.local.damage.file_errors import require_directory
 from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import is_url, open_map
 from felixresp.storage.survey import Report, Survey, node_of
@@ -81,9 +81,8 @@ def _list(args: Namespace) -> int:
 
 
 async def _read(location: str) -> tuple[Survey, Mapping[int, Report]]:
-    if not is_url(location) and not Path(location).is_dir():
-        msg = f"there is no directory {location}"
-        raise StoreError(msg)
+    if not is_url(location):
+        require_directory(Path(location))
     settings = Settings(**{"store" if is_url(location) else "dir": location})
     with closing(open_map(settings)) as stored:
         return await stored.survey(), await stored.read_reports()

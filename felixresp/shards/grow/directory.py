@@ -23,6 +23,7 @@ from felixresp.storage.checkpoint.image import Reader, Rows
 from felixresp.storage.checkpoint.missing_payloads import describe_missing
 from felixresp.storage.filling import fill_store
 from felixresp.storage.formats.records import stream_key
+from felixresp.storage.local.damage.file_errors import using
 from felixresp.storage.local.disk import Disk, Lock
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.shards.shard_file import (
@@ -43,6 +44,7 @@ from felixresp.storage.local.shards.shard_file import (
 from felixresp.storage.local.shards.shard_identity import IDENTITY_FILE, write_identity
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.local.stored_users import STORED_USERS_FILE
+from felixresp.system.paths import exists, is_folder
 from felixresp.system.private_files import make_private_folder, private_file_mode
 from felixresp.system.transfer_report import TransferReport
 
@@ -57,7 +59,9 @@ async def grow(
 ) -> None:
     """Split the directory's shards until there are ``count``. Raises StoreError,
     OSError."""
-    if not (has_map(directory) or database_path(directory).exists()):
+    with using(directory):
+        is_used = has_map(directory) or exists(database_path(directory))
+    if not is_used:
         msg = f"{directory} has no data; start a server there with --shards {count}"
         raise StoreError(msg)
 
@@ -169,7 +173,7 @@ def _clean_up(directory: Path, shards: Sequence[Shard]) -> None:
     markers = [shard_folder(directory, shard.id) / NEW_FOLDER for shard in shards]
     # Shard 0 is new only at the first split, when the directory itself had the data.
     # Remove that data before the markers, or a crash in between would leave it there.
-    if markers[0].exists():
+    if exists(markers[0]):
         _remove_data(directory)
         write_barrier(directory)
     for marker in markers:
@@ -177,7 +181,7 @@ def _clean_up(directory: Path, shards: Sequence[Shard]) -> None:
 
 
 def _remove_data(folder: Path) -> None:
-    if (database := database_path(folder).parent).is_dir():
+    if is_folder(database := database_path(folder).parent):
         shutil.rmtree(database)
     for pattern in (*_JOURNAL, STORED_USERS_FILE):
         for path in folder.glob(pattern):

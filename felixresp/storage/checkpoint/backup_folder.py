@@ -58,8 +58,11 @@ def read_index(folder: Path) -> list[Path]:
         valid = valid and all(
             file.name.startswith(f"shard-{id_}.") for id_, file in enumerate(files)
         )
-    except OSError as error:
+    except FileNotFoundError as error:
         msg = f"{folder} is no backup of felixresp: {INDEX}: {error.strerror}"
+        raise StoreError(msg) from None
+    except OSError as error:
+        msg = f"cannot read {path}: {error.strerror}"
         raise StoreError(msg) from None
     except ValueError, LookupError, TypeError:
         valid = False

@@ -39,7 +39,7 @@ from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks, lmdb_space
 from felixresp.storage.local.damage.advice import advise_repair, with_repair
 from felixresp.storage.local.damage.crash_report import CrashReport
-from felixresp.storage.local.damage.file_errors import NO_SPACE, next_step
+from felixresp.storage.local.damage.file_errors import NO_SPACE, next_step, unusable
 from felixresp.storage.local.damage.structure import check_structure, damaged, not_ours
 from felixresp.storage.local.disk import Disk, is_full
 from felixresp.storage.local.lmdb_copy import Copy, freed_later, remove_copies
@@ -48,6 +48,7 @@ from felixresp.storage.local.lmdb_tables import ENGINE, PAYLOADS, SLICES, STATE
 from felixresp.storage.local.lmdb_writer import RowWriter
 from felixresp.system.files import allocate, has_record_lock
 from felixresp.system.out_of_memory import describe_error, lacks_memory
+from felixresp.system.paths import exists
 from felixresp.system.private_files import (
     make_private_folder,
     open_private,
@@ -246,7 +247,7 @@ class CheckpointFile:
             self._refusal = with_repair(str(damage), self._directory)
             raise
         self._refusal = ""
-        if not self._file.exists():
+        if not exists(self._file):
             _create(self._file, self._disk)
         self._env = _open_environment(self._path)
 
@@ -300,8 +301,8 @@ class CheckpointFile:
 
     @property
     def is_deleted(self) -> bool:
-        """Whether the file was deleted or moved. LMDB must then stay open, because
-        closing it would lose the data."""
+        """Whether the file may have been deleted or moved. LMDB must then stay open,
+        because closing it would lose the data."""
         return not os.path.lexists(self._file)
 
     @property
@@ -589,7 +590,11 @@ class CheckpointFile:
         """Write all of the block's records, or none. Raises WriteFailed."""
         if self._refusal:
             raise WriteFailed(self._refusal)
-        if self.is_deleted:
+        try:
+            is_in_place = exists(self._file, follow_symlinks=False)
+        except OSError as error:
+            raise WriteFailed(str(unusable(self._directory, error))) from None
+        if not is_in_place:
             msg = (
                 f"{self._file} was deleted or moved; put it back, or save the data with"
                 " felixresp copy before this server stops"

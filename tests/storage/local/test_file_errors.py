@@ -1,13 +1,15 @@
 """Files that the server may not write, or that are deleted while it runs."""
 
 import os
+import re
 import shutil
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
+from felixresp.cli import main
 from felixresp.storage.base import StoreError
 from felixresp.storage.local.lmdb_file import database_path
 from tests.shards.grow.test_directory import filled, opened
@@ -20,11 +22,14 @@ USER = 4321
 
 
 @contextmanager
-def denied(directory, path):
-    """Yield the remedy. Only root can give a file to another user."""
+def denied(directory, path, mode=0o500):
+    """Yield the remedy. Only root can give a file to another user; for others it gets
+    the ``mode``."""
     if os.geteuid():
-        path.chmod(0o500)
+        path.chmod(mode)
         yield "chmod -R"
+        with suppress(FileNotFoundError):
+            path.chmod(0o700)
         return
     for each in {directory, *directory.rglob("*")} - {path}:
         shutil.chown(each, USER)
@@ -47,6 +52,59 @@ def test_a_wrong_owner_is_named(name):
             opened(directory)
 
     assert "space" not in str(raised.value)
+
+
+@pytest.mark.parametrize("name", ["", "lmdb"])
+def test_an_unreadable_folder_is_not_called_missing(name):
+    with TemporaryDirectory() as folder:
+        filled(directory := Path(folder))
+
+        with (
+            denied(directory, directory / name, 0) as remedy,
+            pytest.raises(StoreError, match=f"Permission denied.*{remedy}"),
+        ):
+            opened(directory)
+
+
+@pytest.mark.parametrize(
+    ("shards", "name"),
+    [(1, ""), (1, "lmdb"), (2, ""), (2, "shard-1"), (2, "shard-1/lmdb")],
+)
+@pytest.mark.parametrize(
+    "command", ["repair {0}", "move {0} {0}-new", "shards grow {0} 4"]
+)
+def test_the_tools_name_an_unreadable_folder(shards, name, command, capsys):
+    with TemporaryDirectory() as folder:
+        Path(folder).chmod(0o777)
+        filled(directory := Path(folder, "data"))
+        if shards > 1:
+            assert main(["shards", "grow", str(directory), str(shards)]) == 0
+
+        # Another user may not be able to import the command's modules.
+        main([*command.format(f"{folder}/none").split()])
+        capsys.readouterr()
+        with denied(directory, directory / name, 0) as remedy:
+            assert main(command.format(directory).split()) == 1
+
+    assert re.search(f"Permission denied.*{remedy}", capsys.readouterr().err)
+
+
+def test_a_running_server_does_not_call_an_unreadable_database_deleted():
+    with (
+        TemporaryDirectory() as folder,
+        closing(JournalHarness(Path(folder), small())) as harness,
+    ):
+        harness.open()
+        harness.append()
+        harness.commit()
+
+        with denied(Path(folder), harness.directory / "lmdb", 0) as remedy:
+            assert not harness.store.checkpoint(wait=True)
+            assert re.search(
+                f"Permission denied.*{remedy}", harness.store.write_error()
+            )
+
+        assert harness.store.checkpoint(wait=True)
 
 
 def test_a_segment_that_cannot_be_recycled_is_deleted():

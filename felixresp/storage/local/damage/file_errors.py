@@ -5,12 +5,32 @@ from __future__ import annotations
 import errno
 import os
 import shlex
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from felixresp.storage.base import StoreError
+from felixresp.system.paths import is_folder
 
 # Out of space: a full disk, the user's quota, or the process's file size limit.
 NO_SPACE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
+
+def require_directory(directory: Path) -> None:
+    """Raise StoreError unless the directory exists."""
+    with using(directory):
+        if not is_folder(directory):
+            msg = f"there is no directory {directory}"
+            raise StoreError(msg)
+
+
+@contextmanager
+def using(directory: Path) -> Iterator[None]:
+    """Raise the block's OSError as StoreError, with the next step."""
+    try:
+        yield
+    except OSError as error:
+        raise unusable(directory, error) from None
 
 
 def unusable(directory: Path, error: OSError) -> StoreError:

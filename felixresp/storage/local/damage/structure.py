@@ -41,6 +41,7 @@ from felixresp.storage.local.lmdb_pages import (
 )
 from felixresp.storage.local.lmdb_rollback import is_save_point
 from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES, STATE
+from felixresp.system.paths import exists
 
 # A file with at most this many pages and records is checked in full, which takes about
 # a tenth of a second.
@@ -62,7 +63,7 @@ def check_structure(database: Path, names: Collection[str], *, whole: bool) -> N
 
     Raises Corrupt, LaterRelease, OSError.
     """
-    if not database.exists():
+    if not exists(database):
         return
 
     with database.open("rb") as file:

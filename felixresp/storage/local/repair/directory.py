@@ -12,6 +12,7 @@ from felixresp.storage.base import Corrupt, LaterRelease, Locked, StoreError
 from felixresp.storage.checkpoint.image import WriteFailed
 from felixresp.storage.formats.codec import Undecodable, UnknownChange
 from felixresp.storage.formats.fields import describe_unknown
+from felixresp.storage.local.damage.file_errors import require_directory, unusable
 from felixresp.storage.local.disk import Disk, Lock, lock_holder
 from felixresp.storage.local.permissions import make_store_private
 from felixresp.storage.local.repair import files
@@ -55,7 +56,7 @@ class Repair:
         make_store_private(self._directory)
         kept = [each.install() for each in self._folders]
         for path, text in self._rewrites.items():
-            old = [path] if path.exists() else []
+            old = [path] if exists(path) else []
             # Keep the old file before it is replaced, or it would be lost.
             kept.append(files.keep_aside(path.parent, old, self._describe(path) + "\n"))
             files.write_file(path, text.encode(), path if old else path.parent)
@@ -65,9 +66,7 @@ class Repair:
 @contextmanager
 def prepared(directory: Path, progress: Progress = lambda _: None) -> Iterator[Repair]:
     """Lock the directory, and prepare its repair. Raises StoreError, OSError."""
-    if not directory.is_dir():
-        msg = f"there is no directory {directory}"
-        raise StoreError(msg)
+    require_directory(directory)
     if not any(has(directory) for has in (has_data, has_map, used_folders, was_used)):
         msg = f"{directory} has no data of felixresp; name the server's --dir"
         raise StoreError(msg)
@@ -112,6 +111,8 @@ def _prepare(repair: FolderRepair) -> None:
         msg = (
             f"{repair.folder} has records with right checksums that contradict each"
             f" other ({error.__cause__ or error!r}); restore a backup, and report this"
+    except PermissionError as error:
+        raise unusable(repair.folder, error) from None
             " as a bug"
         )
         raise StoreError(msg) from error

@@ -24,6 +24,7 @@ from felixresp.storage.formats.frames import (
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.system.files import fsync, sync_directory
+from felixresp.system.paths import exists, is_folder
 from felixresp.system.private_files import (
     make_private_folder,
     open_private,
@@ -39,7 +40,7 @@ _SALT_BYTES = 16
 def scratch_folder(folder: Path) -> Path:
     """Return where the new store is built: on the file system of the database."""
     beside = database_path(folder).resolve().parent
-    return (beside if beside.is_dir() else folder) / _SCRATCH
+    return (beside if is_folder(beside) else folder) / _SCRATCH
 
 
 def require_space(scratch: Path, data_bytes: int) -> None:
@@ -57,7 +58,7 @@ def install(folder: Path, database: Path, segment: int, report: str) -> Path:
     """Put a repaired database in place; return the folder with the damaged files."""
     target = database_path(folder).resolve()
     segments = [segment_path(folder, number) for number in segment_numbers(folder)]
-    old = [path for path in (target, *segments) if path.exists()]
+    old = [path for path in (target, *segments) if exists(path)]
     model = old[0] if old else folder  # New files get its owner and mode.
 
     # Keep the damaged files first: the steps below replace or delete them.
@@ -69,7 +70,7 @@ def install(folder: Path, database: Path, segment: int, report: str) -> Path:
     write_file(
         segment_path(folder, segment), header, segments[0] if segments else model
     )
-    if not target.parent.exists():
+    if not exists(target.parent):
         _make_folder(target.parent, model)
     _replace(database, target, model)
 

@@ -49,6 +49,7 @@ from felixresp.storage.local.repair.report import (
 )
 from felixresp.storage.local.repair.tables import NAMES, Tables
 from felixresp.storage.local.store import JournalStore
+from felixresp.system.paths import exists
 
 
 class FolderRepair:
@@ -70,7 +71,7 @@ class FolderRepair:
     def prepare(self) -> None:
         """Fill the report, and build the new store. The old one is only read."""
         path = database_path(self.folder)
-        with open(path if path.exists() else os.devnull, "rb") as file:
+        with open(path if exists(path) else os.devnull, "rb") as file:
             pages = ReadablePages(file.fileno())
             refuse_other_layout(path, pages)
             last, before = last_commits(pages, self.report)
@@ -110,7 +111,7 @@ class FolderRepair:
         state, newer = _state_of(before), _state_of(last)
         if state is None or before.meta.main.root == last.meta.main.root:
             return False
-        has_journal = segment_path(self.folder, state.position.segment).exists()
+        has_journal = exists(segment_path(self.folder, state.position.segment))
         return (
             has_journal
             and (newer is None or newer.epoch == state.epoch)

@@ -24,7 +24,7 @@ from felixresp.slots import SLOT_COUNT
 from felixresp.storage.base import Corrupt, Misplaced
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
 from felixresp.storage.local.damage import advice
-from felixresp.storage.local.damage.file_errors import unusable
+from felixresp.storage.local.damage.file_errors import unusable, using
 from felixresp.storage.local.disk import Disk, Lock, lock_holder, write_durably
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.permissions import make_store_private
@@ -40,6 +40,7 @@ from felixresp.storage.local.shards.shard_identity import (
     write_identity,
 )
 from felixresp.storage.survey import Homes, Machine, Report, Running, Survey
+from felixresp.system.paths import exists, is_folder
 from felixresp.system.private_files import open_private
 
 MAP_FILE: Final = advice.MAP_FILE
@@ -74,7 +75,12 @@ def shard_folder(directory: Path, shard: int) -> Path:
 
 
 def has_map(directory: Path) -> bool:
-    return os.path.lexists(directory / MAP_FILE)
+    """Raises StoreError."""
+    try:
+        return exists(directory / MAP_FILE, follow_symlinks=False)
+    except OSError as error:
+        error.filename = None  # Name the directory, since most have no map.
+        raise unusable(directory, error) from None
 
 
 def read_shards(directory: Path) -> list[Shard]:
@@ -140,7 +146,7 @@ def check_unmapped(directory: Path) -> None:
         raise Misplaced(msg)
 
     barrier = database_path(directory).parent
-    with suppress(OSError):  # Opening the store says what is wrong with it.
+    with using(directory):
         is_barred = barrier.is_file() and barrier.read_bytes() == _BARRIER.encode()
         if is_barred or (not has_own_data(directory) and used_folders(directory)):
             msg = f"{directory / MAP_FILE} is missing; put the file back"
@@ -150,7 +156,7 @@ def check_unmapped(directory: Path) -> None:
 def check_folder(directory: Path, found: MapFile, shard: Shard) -> None:
     """Raise Misplaced unless the shard's folder has its data."""
     folder = shard_folder(directory, shard.id)
-    try:
+    with using(directory):
         if _wants_empty_store(folder):
             # Write the identity first. After a crash, the next start would refuse a
             # store without one.
@@ -158,8 +164,6 @@ def check_folder(directory: Path, found: MapFile, shard: Shard) -> None:
             _create_empty_store(folder)
             (folder / START_EMPTY).unlink()
         require_identity(folder, found.identity(shard), directory / MAP_FILE)
-    except OSError as error:
-        raise unusable(directory, error) from None
 
 
 def finish_map_change(directory: Path) -> MapFile:
@@ -183,7 +187,7 @@ def finish_map_change(directory: Path) -> MapFile:
 
 def refuse_unmapped_folders(directory: Path, found: MapFile) -> None:
     for id_, folder in sorted(used_folders(directory).items()):
-        if id_ >= len(found.shards) and not (folder / NEW_FOLDER).exists():
+        if id_ >= len(found.shards) and not exists(folder / NEW_FOLDER):
             msg = (
                 f"{folder} has data that is not in the map; put the current"
                 f" {directory / MAP_FILE} back, or move the folder away"
@@ -235,7 +239,7 @@ def _write_identities(directory: Path, found: MapFile) -> MapFile:
 
 def _wants_empty_store(folder: Path) -> bool:
     """Whether the operator asks for an empty store, and there is no other."""
-    return os.path.exists(folder / START_EMPTY) and not has_data(folder)
+    return exists(folder / START_EMPTY) and not has_data(folder)
 
 
 def _create_empty_store(folder: Path) -> None:
@@ -244,12 +248,20 @@ def _create_empty_store(folder: Path) -> None:
 
 
 def used_folders(directory: Path) -> dict[int, Path]:
-    named = ((_FOLDER.fullmatch(path.name), path) for path in directory.glob("shard-*"))
+    """Return the folders of shards that have data, by ID. Raises StoreError."""
+    with using(directory):
+        paths = list(directory.iterdir()) if is_folder(directory) else []
+    named = ((_FOLDER.fullmatch(path.name), path) for path in paths)
     return {int(name[1]): path for name, path in named if name and has_data(path)}
 
 
 def has_own_data(directory: Path) -> bool:
-    return database_path(directory).parent.is_dir() or bool(segment_numbers(directory))
+    """Whether the directory itself has a store's files. Raises StoreError."""
+    with using(directory):
+        return is_folder(directory) and (
+            is_folder(database_path(directory).parent)
+            or bool(segment_numbers(directory))
+        )
 
 
 def _read_reports(directory: Path) -> Mapping[int, Report]:
@@ -277,7 +289,7 @@ class ShardFile:
         if not is_target:
             refuse_unfinished(directory)
 
-        try:
+        with using(directory):
             if not has_map(directory):
                 check_unmapped(directory)
                 if count == 1 or has_own_data(directory):
@@ -288,8 +300,6 @@ class ShardFile:
             # Run on a thread: this may load all data, and the event loop must keep
             # notifying systemd's watchdog.
             await asyncio.to_thread(finish_map_change, directory)
-        except OSError as error:
-            raise unusable(directory, error) from None
 
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:  # noqa: ARG002
         self._here = Machine("", port)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from operator import ne
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -11,9 +10,10 @@ from typing import Final, NamedTuple
 from felixresp.storage.base import Misplaced
 from felixresp.storage.formats.frames import segment_numbers
 from felixresp.storage.local.damage.advice import with_repair
-from felixresp.storage.local.damage.file_errors import unusable
+from felixresp.storage.local.damage.file_errors import unusable, using
 from felixresp.storage.local.disk import write_durably
 from felixresp.storage.local.lmdb_file import database_path
+from felixresp.system.paths import exists, is_folder
 
 IDENTITY_FILE: Final = "identity.json"
 # An operator creates this file to start a shard without its lost keys.
@@ -60,10 +60,12 @@ def set_narrowed(folder: Path, *, narrowed: bool) -> None:
 
 
 def has_data(folder: Path) -> bool:
-    """Whether a store has been opened there, with or without keys."""
-    if not os.path.isdir(folder):
-        return False
-    return os.path.exists(database_path(folder)) or bool(segment_numbers(folder))
+    """Whether a store has been opened there, with or without keys. Raises
+    StoreError."""
+    with using(folder):
+        return is_folder(folder) and (
+            exists(database_path(folder)) or bool(segment_numbers(folder))
+        )
 
 
 def require_data(folder: Path) -> None:

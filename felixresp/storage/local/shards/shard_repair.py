@@ -26,6 +26,7 @@ from felixresp.storage.local.shards.shard_identity import (
     require_data,
     require_identity,
 )
+from felixresp.system.paths import exists
 
 
 class Layout(NamedTuple):
@@ -52,7 +53,7 @@ def find_layout(directory: Path) -> Layout:
     for shard in found.shards:
         folder = shard_file.shard_folder(directory, shard.id)
         if not has_data(folder) and (
-            found.pending == shard_file.CREATE or (folder / START_EMPTY).exists()
+            found.pending == shard_file.CREATE or exists(folder / START_EMPTY)
         ):
             continue
         require_data(folder)
@@ -68,7 +69,7 @@ def _repair_identity(
     damaged. ``own`` is what the file says now. Raises Misplaced."""
     folder = shard_file.shard_folder(directory, shard.id)
     path = folder / IDENTITY_FILE
-    if (found.pending or not found.store) and (own or not path.exists()):
+    if (found.pending or not found.store) and (own or not exists(path)):
         return {}  # The next start checks the folder, and writes its identity.
 
     expected = found.identity(shard)
@@ -94,7 +95,7 @@ def _repair_map(
     stores = Counter(
         each.store for each in (stored, *identities.values()) if each and each.store
     )
-    ids = [id_ for id_, folder in used.items() if not (folder / NEW_FOLDER).exists()]
+    ids = [id_ for id_, folder in used.items() if not exists(folder / NEW_FOLDER)]
     # The slots follow from the number of shards. If the last folder is missing, that
     # number is too low, but then the identity of the shard that it was split from
     # disagrees with the rebuilt map.
