@@ -13,6 +13,7 @@ from felixresp.cli.failures import Parser, fail, raise_on_signals
 from felixresp.cli.output.progress import Report
 from felixresp.storage.base import StoreError
 from felixresp.storage.local.repair.directory import Repair, prepared
+from felixresp.storage.local.repair.report import DAMAGED
 from felixresp.storage.stores import is_url
 from felixresp.system.processes import interruptible_waits
 from felixresp.system.support import require_posix
@@ -54,18 +55,24 @@ def run(argv: Sequence[str]) -> int:
         with prepared(Path(args.directory), progress.count) as repair:
             if progress.counts:
                 print(progress.line(), file=sys.stderr)
-            return _finish(repair, args)
+            status = _finish(repair, args)
+            for damage in repair.damaged_users:
+                status = fail(f"a repair cannot rebuild the stored users: {damage}")
+            return status
     except StoreError as error:
         return fail(f"{error}; nothing was changed")
 
 
 def _finish(repair: Repair, args: Namespace) -> int:
     if not (lines := repair.lines()):
-        print(f"{args.directory} is intact; nothing was changed")
+        if repair.damaged_users:
+            print(f"{DAMAGED}: only the stored users; nothing was changed", flush=True)
+        else:
+            print(f"{args.directory} is intact; nothing was changed")
         return 0
 
     print(*lines, sep="\n")
-    if repair.is_lossless:
+    if repair.is_lossless and not repair.damaged_users:
         print("all data can be kept")
 
     if args.dry_run:

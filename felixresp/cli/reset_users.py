@@ -21,12 +21,14 @@ from felixresp.cli.offline_store import (
 )
 from felixresp.cli.shards.transfer import stopped_shards
 from felixresp.commands.error_texts import escaped
-from felixresp.server.failover.stored_rows import drop_users
+from felixresp.server.failover.stored_rows import USER, replace_users
 from felixresp.shard_map import Shard
 from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.local.shards.shard_file import has_map, has_own_data
+from felixresp.storage.local.stored_users import DamagedUsers
 from felixresp.storage.postgresql.connection.resolver import run_with_resolver
 from felixresp.storage.stores import choose_store, is_url, open_map
+from felixresp.system.files import sync_directory
 from felixresp.system.support import require_posix
 
 _DESCRIPTION = (
@@ -62,24 +64,32 @@ async def _reset(location: str, store_allow: str) -> str:
         raise StoreError(msg)
 
     try:
-        names = _reset_shard(location, store_allow, None)
+        undone = _reset_shard(location, store_allow, None)
     except Sharded:
-        names = set()
+        undone = set()
         with closing(open_map(settings_for(location, store_allow))) as stored:
             # This leaves an existing map as it is, and locks a data directory.
             await stored.create(1)
             for shard in await stopped_shards(stored):
-                names |= _reset_shard(location, store_allow, shard)
+                undone |= _reset_shard(location, store_allow, shard)
 
-    if not names:
+    if not undone:
         return "no user was changed at run time"
-    return f"undid the changes of {escaped(b', '.join(sorted(names))).decode()}"
+    return f"undid the changes of {', '.join(sorted(undone))}"
 
 
-def _reset_shard(location: str, store_allow: str, shard: Shard | None) -> set[bytes]:
+def _reset_shard(location: str, store_allow: str, shard: Shard | None) -> set[str]:
+    """Drop a shard's stored users, and return what they were, in words."""
     if is_url(location):  # Only the primary may write, so take the store over.
         store, _ = open_store(location, store_allow, shard)
     else:  # Opening a directory would create files, which would belong to root.
         store = choose_store(settings_for(location, store_allow), shard)
+
     with closing(store):
-        return drop_users(store)
+        try:
+            rows = replace_users(store, {})
+        except DamagedUsers as damage:
+            damage.path.unlink()
+            sync_directory(damage.path.parent)
+            return {f"the users in the damaged file {damage.path}"}
+    return {escaped(name).decode() for name in rows if name.startswith(USER)}

@@ -13,9 +13,11 @@ from felixresp.cli.offline_store import (
     fill,
     run_transfer,
 )
+from felixresp.cli.restored_users import RestoredUsers
 from felixresp.cli.shards import transfer
 from felixresp.cli.target import filling_one
 from felixresp.storage.checkpoint.backup_file import BackupFile, check_head
+from felixresp.system.paths import is_folder
 from felixresp.system.support import require_posix
 from felixresp.system.transfer_report import TransferReport
 
@@ -42,15 +44,22 @@ def run(argv: Sequence[str]) -> int:
 async def _restore(
     path: Path, target: str, store_allow: str, report: TransferReport
 ) -> str:
-    if path.is_dir():
-        place = await transfer.restore(path, target, store_allow, report)
-        return f"restored {path} to {place}"
+    restore = transfer.restore if is_folder(path) else _restore_file
+    place, users = await restore(path, target, store_allow, report)
+    return "\n".join([f"restored {path} to {place}", *users.summary()])
 
+
+async def _restore_file(
+    path: Path, target: str, store_allow: str, report: TransferReport
+) -> tuple[str, RestoredUsers]:
     # Check the file first, so that a mistyped name leaves the target alone.
     check_head(path)
     with filling_one(target, store_allow, report) as (store, keys):
         report.begin_step("checking the backup")
         backup = BackupFile(path, report.add_bytes)
+        users = RestoredUsers([backup])
+
         report.begin_step("restoring")
         fill(store, keys, backup.reader(), backup.next_number, report)
-    return f"restored {path} to {store.place}"
+        users.write(store)
+    return store.place, users

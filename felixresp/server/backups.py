@@ -22,8 +22,9 @@ from felixresp.commands.error_texts import CommandError, save_failed
 from felixresp.config import MiB
 from felixresp.log import log_line
 from felixresp.server.backup_pause import BackupPause
+from felixresp.server.failover.stored_rows import rows_for_backup
 from felixresp.storage.base import Corrupt, NoAnswer
-from felixresp.storage.checkpoint.backup_file import write_chunks
+from felixresp.storage.checkpoint.backup_file import UserRows, write_chunks
 from felixresp.storage.checkpoint.checkpointer import Checkpointer
 from felixresp.storage.checkpoint.image import Reader
 from felixresp.storage.formats.records import State
@@ -213,10 +214,11 @@ class Backups:
     def _begin_reading(self, state: State | None = None) -> Iterator[bytes | None]:
         store, keep = self._dataset.store, self._resources.enter_context
         self._size_bytes = self._stored_bytes()
+        users = rows_for_backup(store)
         if isinstance(store, SharedStore):
-            return keep(closing(store.backup_chunks(state)))
+            return keep(closing(store.backup_chunks(state, users)))
         assert isinstance(store, JournalStore)
-        return _local_chunks(store, keep(store.image.reader()))
+        return _local_chunks(store, keep(store.image.reader()), users)
 
     def _stored_bytes(self) -> int:
         store = self._dataset.store
@@ -234,9 +236,11 @@ class Backups:
         self._abort_error = _backup_ended(reason)
 
 
-def _local_chunks(store: JournalStore, reader: Reader) -> Iterator[bytes | None]:
+def _local_chunks(
+    store: JournalStore, reader: Reader, users: UserRows
+) -> Iterator[bytes | None]:
     with store.image.reporting_damage():
-        yield from write_chunks(reader)
+        yield from write_chunks(reader, users)
 
 
 def _backup_ended(reason: str) -> bytes:

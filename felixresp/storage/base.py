@@ -221,6 +221,11 @@ class Store(Protocol):
         """
         ...
 
+    @property
+    def stored_settings(self) -> Mapping[bytes, SharedSettings]:
+        """What was loaded, with the changes saved since. This reads nothing."""
+        ...
+
     def begin(self, batch: Batch) -> bool:
         """Start writing the batch while the server does other work.
 

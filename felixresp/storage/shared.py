@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Generator, Sequence
 from typing import NamedTuple
 
 from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.storage.checkpoint.backup_file import UserRows
 from felixresp.storage.checkpoint.checkpointer import Checkpointer
 from felixresp.storage.formats.records import State
 
@@ -98,7 +99,9 @@ class SharedStore(ABC):
         """The checkpointer of the open keyspace."""
 
     @abstractmethod
-    def backup_chunks(self, state: State | None = None) -> Generator[bytes | None]:
-        """Yield the last checkpoint as a backup file, and None while the next chunk is
-        not there yet. Raises StoreError, also if the stored checkpoint is not the one
-        with ``state``."""
+    def backup_chunks(
+        self, state: State | None = None, users: UserRows = frozendict()
+    ) -> Generator[bytes | None]:
+        """Yield the last checkpoint and ``users`` as a backup file, and None while the
+        next chunk is not there yet. Raises StoreError, also if the stored checkpoint is
+        not the one with ``state``."""

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 
 from tests.released import test_upgrade
@@ -13,7 +16,8 @@ from tests.server.failover.test_stored_users import (
     run,
 )
 from tests.support.postgresql import store_flags
-from tests.support.server_process import ServerProcess, free_port
+from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.waiting import WAIT_S
 
 pytestmark = pytest.mark.slow
 last = test_upgrade.last
@@ -42,6 +46,32 @@ def test_both_releases_read_the_stored_users(
             assert run(server, "new", "XLEN mail") == 1
             assert not any("unknown" in line for line in server.lines)
             server.terminate()
+
+
+def tool(release, *words):
+    command = *release, sys.executable, "-m", "felixresp", *map(str, words)
+    return subprocess.run(
+        command, capture_output=True, check=False, text=True, timeout=WAIT_S
+    )
+
+
+def test_the_last_release_refuses_only_a_backup_with_users(tmp_path, last):
+    (tmp_path / "users.acl").write_text(USERS)
+    backup = tmp_path / "backup"
+    with start(tmp_path, ()) as server:
+        address = f"@{HOST}:{server.port}"
+        assert tool(last, "backup", f"redis://:old{address}", backup).returncode == 0
+
+        run(server, "old", *REVOKE)
+        refused = tool(last, "backup", f"redis://:new{address}", backup)
+        assert (refused.returncode, "later release" in refused.stderr) == (1, True)
+        assert tool((), "backup", f"redis://:new{address}", backup).returncode == 0
+
+    # After a rollback, this release's tool restores for the last release's server.
+    (tmp_path / "data").rename(tmp_path / "lost")
+    assert tool((), "restore", backup, tmp_path / "data").returncode == 0
+    with start(tmp_path, last) as server:
+        assert accepted(server.port) == AFTER_REVOKING
 
 
 def test_protected_mode_stays_off_through_a_rolling_upgrade(tmp_path, database, last):

@@ -54,6 +54,10 @@ class MemoryStore:
     def load_settings(self) -> Mapping[bytes, SharedSettings]:
         return self._rows
 
+    @property
+    def stored_settings(self) -> Mapping[bytes, SharedSettings]:
+        return self._rows
+
     def save_settings(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
         both = {**self._rows, **changed}
         self._rows = {name: row for name, row in both.items() if row is not None}

@@ -11,6 +11,7 @@ from felixresp.cli.offline_store import (
     open_store,
     settings_for,
 )
+from felixresp.cli.restored_users import RestoredUsers
 from felixresp.cli.target import Target
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.server.failover.stored_rows import copy_users
@@ -28,8 +29,9 @@ from felixresp.system.transfer_report import TransferReport
 
 async def restore(
     folder: Path, location: str, store_allow: str, report: TransferReport
-) -> str:
-    """Restore a folder's files, one for each shard. Return where the data is now."""
+) -> tuple[str, RestoredUsers]:
+    """Restore a folder's files, one for each shard. Return where the data is now, and
+    the users."""
     files = read_index(folder)
     for path in files:
         check_head(path)
@@ -37,6 +39,8 @@ async def restore(
     async with _filling(location, store_allow, len(files), report) as (target, shards):
         report.begin_step("checking the backup")
         backups = [BackupFile(path, report.add_bytes) for path in files]
+        users = RestoredUsers(backups)
+
         for shard, backup in zip(shards, backups, strict=True):
             report.begin_step(f"restoring shard {shard.id}")
             store, keys = target.open_empty(shard)
@@ -51,7 +55,8 @@ async def restore(
                         f" shards; give each file its own name back, and run this again"
                     )
                     raise StoreError(msg)
-    return target.place
+                users.write(store, shard.id)
+    return target.place, users
 
 
 async def move(

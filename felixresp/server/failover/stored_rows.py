@@ -1,11 +1,12 @@
 """The rows in which a store keeps what was changed at run time, and what the tools do
-with those of a stopped server.
+with them.
 
 A setting's row has the setting's name.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from felixresp.server.failover.saved_values import SavedValues
@@ -25,20 +26,30 @@ CLEAR_PASSWORD: Final = b"requirepass"
 OVERRIDDEN_PASSWORD: Final = b"overridden requirepass"
 
 
+Rows = Mapping[bytes, SharedSettings]
+
+
+def rows_for_backup(store: Store) -> Rows:
+    """Return a copy of a running server's rows about users."""
+    users = _about_users(store.stored_settings)
+    # The saved values matter only beside the rows that they describe.
+    return users if users.keys() - {SAVED_VALUES} else {}
+
+
 def copy_users(source: Store, target: Store) -> set[bytes]:
     """Copy the stored users. Return the names of the settings, which are not copied.
     Raises StoreError."""
     rows = source.load_settings()
-    users = {name: row for name, row in rows.items() if _is_about_users(name)}
+    users = _about_users(rows)
     if users:
         target.load_settings()
         target.save_settings(users)
     return rows.keys() - users.keys() - {CLEAR_PASSWORD}
 
 
-def drop_users(store: Store) -> set[bytes]:
-    """Delete the stored users, and return the names of their rows. Raises
-    StoreError."""
+def replace_users(store: Store, new: Rows) -> Rows:
+    """Replace all rows about users by ``new``, and return the rows that the store had.
+    Raises StoreError."""
     rows = store.load_settings()
     users = {name for name in rows if name.startswith(USER)}
     changed: dict[bytes, SharedSettings | None] = dict.fromkeys(
@@ -52,9 +63,23 @@ def drop_users(store: Store) -> set[bytes]:
     has_settings = bool(rows.keys() - changed.keys() - {SAVED_VALUES})
     changed[SAVED_VALUES] = SharedSettings(b"", saved.dump()) if has_settings else None
 
-    store.save_settings(changed)
-    return users
+    store.save_settings({**changed, **new})
+    return rows
 
 
-def _is_about_users(name: bytes) -> bool:
-    return name.startswith(USER) or name in (USERS_VERSION, SAVED_VALUES)
+def user_lines(rows: Rows) -> dict[bytes, bytes]:
+    """Return each changed user's ACL line, by its name. That of a deleted user is
+    empty."""
+    return {
+        name.removeprefix(USER): row.value
+        for name, row in rows.items()
+        if name.startswith(USER)
+    }
+
+
+def _about_users(rows: Rows) -> Rows:
+    return {
+        name: row
+        for name, row in rows.items()
+        if name.startswith(USER) or name in (USERS_VERSION, SAVED_VALUES)
+    }

@@ -1,4 +1,5 @@
-"""The backup file format: the records of one checkpoint, byte for byte.
+"""The backup file format: the stored users, and the records of one checkpoint, byte for
+byte.
 
 A header is followed by items that each begin with a tag byte. The records of a table
 are contiguous, in the database's order, and keep their own checksums. The end item has
@@ -9,7 +10,7 @@ incomplete. Damaged payloads are left out: see missing_payloads.py.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from struct import Struct
@@ -17,7 +18,7 @@ from typing import BinaryIO, NamedTuple
 from zlib import crc32
 
 from felixresp.log import log_line
-from felixresp.storage.base import Corrupt, StoreError
+from felixresp.storage.base import Corrupt, SharedSettings, StoreError
 from felixresp.storage.checkpoint.image import (
     NAMES,
     Reader,
@@ -33,12 +34,18 @@ from felixresp.storage.checkpoint.missing_payloads import (
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
 
-VERSION = 2  # Version 1 has fewer tables.
+VERSION = 3
+# A file has the lowest version that can hold it, so more releases can read it. Version
+# 1 has fewer tables still.
+_VERSION_WITHOUT_USERS = 2
+_USERS_TABLE = "users"  # A checkpoint has no such table.
 _MAGIC = b"felixbak"
 _HEAD = Struct("<8sB")  # Magic, version.
 _TABLE = Struct("<BB")  # Tag, length of the table name that follows.
 _RECORD = Struct("<BIQ")  # Tag, lengths of the key and value that follow.
 _END = Struct("<BQI")  # Tag, number of records, crc32.
+# A user's record has this head, then ``started`` and ``value``.
+_USER = Struct("<BI")  # Record version, length of ``started``.
 _IS_TABLE, _IS_RECORD, _IS_END = 1, 2, 3
 _READ_BYTES = 2**20
 
@@ -47,12 +54,17 @@ _CHUNK_BYTES = 128 * 1024
 _CHUNK_RECORDS = 250
 
 
+UserRows = Mapping[bytes, SharedSettings]
+
+
 class ChunkWriter:
     """Makes the chunks of a backup file from the tables, in the order of NAMES."""
 
-    def __init__(self, place: str) -> None:
+    def __init__(self, place: str, users: UserRows = frozendict()) -> None:
         self._place = place
-        self._chunk = bytearray(_HEAD.pack(_MAGIC, VERSION))
+        self._users = users
+        version = VERSION if users else _VERSION_WITHOUT_USERS
+        self._chunk = bytearray(_HEAD.pack(_MAGIC, version))
         self._table = ""
         self._check = self._count = self._skipped = 0
 
@@ -80,22 +92,40 @@ class ChunkWriter:
                 yield bytes(chunk)
                 chunk.clear()
 
-    def end(self) -> bytes:
+    def end(self) -> Iterator[bytes | None]:
+        """Yield the last chunks, which have the users."""
+        if self._users:
+            yield from self.add(_USERS_TABLE, map(_encode_user, self._users.items()))
+
         if self._skipped:
             log_line(
                 f"{self._place}: a backup leaves out {self._skipped} damaged records",
                 "error",
             )
         check = crc32(self._chunk, self._check)
-        return bytes(self._chunk) + _END.pack(_IS_END, self._count, check)
+        yield bytes(self._chunk) + _END.pack(_IS_END, self._count, check)
 
 
-def write_chunks(reader: Reader) -> Iterator[bytes | None]:
+def _encode_user(row: tuple[bytes, SharedSettings]) -> tuple[bytes, bytes]:
+    name, (started, value) = row
+    head = _USER.pack(records.RECORD_VERSION, len(started))
+    return name, records.seal(name, head + started + value)
+
+
+def _decode_user(record: bytes) -> SharedSettings:
+    _, started_bytes = _USER.unpack_from(record)
+    value_at = _USER.size + started_bytes
+    return SharedSettings(record[_USER.size : value_at], record[value_at:])
+
+
+def write_chunks(
+    reader: Reader, users: UserRows = frozendict()
+) -> Iterator[bytes | None]:
     """Yield the backup file in chunks."""
-    writer = ChunkWriter(reader.place)
+    writer = ChunkWriter(reader.place, users)
     for name in NAMES:
         yield from writer.add(name, reader.fetch(name, b""))
-    yield writer.end()
+    yield from writer.end()
 
 
 class ChunkReader:
@@ -175,6 +205,12 @@ class BackupFile:
         """Return a reader of all records, like a database's."""
         return Reader(self._rows, str(self._path))
 
+    def users(self) -> UserRows:
+        """Return the rows of the stored users. Raises LaterRelease."""
+        reader = self.reader()
+        with reader.decoding():
+            return {name: _decode_user(row) for name, row in reader.rows(_USERS_TABLE)}
+
     def _rows(self, name: str, prefix: bytes) -> Rows:
         with self._path.open("rb") as file:
             if (start := self._table_offsets.get(name)) is None:
@@ -207,7 +243,7 @@ class BackupFile:
         if file.read(1):
             raise self._damaged(end_at + _END.size)
 
-        refuse_unknown_tables(str(self._path), tables)
+        refuse_unknown_tables(str(self._path), tables - {_USERS_TABLE})
         self.missing = inventory.missing()
 
     def _records(self, file: BinaryIO, table: str) -> Iterator[_Record]:

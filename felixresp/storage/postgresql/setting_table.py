@@ -53,7 +53,7 @@ class SettingTable:
         self._node = links.node
         self._link = Link(links, _SILENCE_S)
         self._secret = secret
-        self._rows: dict[bytes, SharedSettings] = {}
+        self.rows: dict[bytes, SharedSettings] = {}
         self._number = 0  # The number of the newest write.
         self._undoing: asyncio.Task[None] | None = None
 
@@ -66,11 +66,11 @@ class SettingTable:
         """Raises one of PG_ERRORS."""
         rows = await self._link.retry(self._read, _READ_S)
         self._number = max((number for number, *_ in rows), default=0)
-        self._rows = {
+        self.rows = {
             name: SharedSettings(self._unmask(started), self._unmask(value))
             for _, name, started, value in rows
         }
-        return self._rows.copy()
+        return self.rows.copy()
 
     async def _read(self) -> list[Any]:
         await self._link.execute(_SWEEP)
@@ -91,7 +91,7 @@ class SettingTable:
             msg = f"{self._address.shown} refuses it: {refusal.message}"
             raise StoreError(msg) from refusal
         except PG_ERRORS as error:
-            before = {name: self._rows.get(name) for name in changed}
+            before = {name: self.rows.get(name) for name in changed}
             self._undoing = asyncio.create_task(self._undo(before))
             msg = f"{silent}: {error!r}"
             raise StoreError(msg) from error
@@ -100,9 +100,9 @@ class SettingTable:
             raise StoreError(msg)
 
         for name, row in changed.items():
-            self._rows.pop(name, None)
+            self.rows.pop(name, None)
             if row is not None:
-                self._rows[name] = row
+                self.rows[name] = row
 
     async def _undo(self, before: Mapping[bytes, SharedSettings | None]) -> None:
         with suppress(TooLarge):  # Then the statement to undo was refused too.

@@ -85,11 +85,7 @@ def test_the_manifests_have_what_the_page_names():
 @needs("bash", "gzip", "redis-cli")
 @pytest.mark.slow
 def test_an_online_backup_restores_jobs_and_users(tmp_path):
-    headings = (
-        "Online backup",
-        "Save users and settings too",
-        "Compress or upload a backup",
-    )
+    headings = "Online backup", "Compress or upload a backup"
     with ServerProcess.start(tmp_path / "data") as server:
         add_keeper(server)
         ask(server, "XADD mail * to ann")
@@ -97,8 +93,7 @@ def test_an_online_backup_restores_jobs_and_users(tmp_path):
         paste("".join(blocks), tmp_path, server.port)
 
     Shell().run(BACKUP.blocks("sh", "Restore")[0].splitlines()[0])
-    users = f"--aclfile={tmp_path}/users.acl"
-    with ServerProcess.start(tmp_path / "restored", users) as server:
+    with ServerProcess.start(tmp_path / "restored") as server:
         assert ask(server, "XLEN mail") == 1
         assert ask(server, "PING", username="keeper", password="keeper-secret")
 

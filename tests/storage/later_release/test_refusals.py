@@ -218,7 +218,7 @@ def test_a_payload_is_not_dropped(stopped):
 def test_a_table_in_a_backup(tmp_path):
     writer = ChunkWriter("a store")
     assert list(writer.add("shiny", iter([(b"k", ROW)]))) == []
-    (tmp_path / "backup").write_bytes(writer.end())
+    (tmp_path / "backup").write_bytes(b"".join(writer.end()))
 
     with pytest.raises(LaterRelease, match="table 'shiny'"):
         BackupFile(tmp_path / "backup")

@@ -14,14 +14,18 @@ MAP_FILE: Final = "shards.json"
 SHARD_FOLDER: Final = re.compile(r"shard-([0-9]+)")
 
 
+def data_directory(folder: Path) -> Path:
+    """Return the server's ``--dir``: the store's folder, or a shard's parent folder."""
+    folder = folder.absolute()
+    is_shard = SHARD_FOLDER.fullmatch(folder.name) and os.path.lexists(
+        folder.parent / MAP_FILE
+    )
+    return folder.parent if is_shard else folder
+
+
 def with_repair(message: str, folder: Path) -> str:
     """End a message with the command for the store in ``folder``, or its shards."""
-    directory = folder.absolute()
-    if SHARD_FOLDER.fullmatch(directory.name) and os.path.lexists(
-        directory.parent / MAP_FILE
-    ):
-        directory = directory.parent
-    command = f"felixresp repair {shlex.quote(str(directory))}"
+    command = f"felixresp repair {shlex.quote(str(data_directory(folder)))}"
     advice = f"; or keep all that is readable with `{command}`"
     return message.removesuffix(advice) + advice
 

@@ -23,6 +23,8 @@ from felixresp.storage.local.repair.report import DAMAGED, Progress
 from felixresp.storage.local.shards.shard_file import has_map, used_folders
 from felixresp.storage.local.shards.shard_identity import IDENTITY_FILE, has_data
 from felixresp.storage.local.shards.shard_repair import find_layout
+from felixresp.storage.local.stored_users import DamagedUsers, StoredUsers
+from felixresp.system.paths import exists
 
 
 class Repair:
@@ -34,13 +36,18 @@ class Repair:
         self._directory = directory
         self._folders = [each for each in folders if not each.report.is_empty]
         self._rewrites = rewrites
+        # These files stay as they are. Dropping one would undo revocations, so the
+        # operator must decide that.
+        self.damaged_users = [
+            damage for each in folders if (damage := _check_users(each.folder))
+        ]
 
     @property
     def is_lossless(self) -> bool:
         return all(each.report.is_lossless for each in self._folders)
 
     def lines(self) -> list[str]:
-        """Return the report; it is empty if the store is intact."""
+        """Return the report; it is empty if there is nothing to repair."""
         lines = list(map(self._describe, self._rewrites))
         for each in self._folders:
             shard = "" if each.folder == self._directory else f"{each.folder.name}: "
@@ -61,6 +68,14 @@ class Repair:
             kept.append(files.keep_aside(path.parent, old, self._describe(path) + "\n"))
             files.write_file(path, text.encode(), path if old else path.parent)
         return kept
+
+
+def _check_users(folder: Path) -> DamagedUsers | None:
+    try:
+        StoredUsers(folder).load()
+    except DamagedUsers as damage:
+        return damage
+    return None
 
 
 @contextmanager
@@ -96,6 +111,8 @@ def prepared(directory: Path, progress: Progress = lambda _: None) -> Iterator[R
 def _prepare(repair: FolderRepair) -> None:
     try:
         repair.prepare()
+    except PermissionError as error:
+        raise unusable(repair.folder, error) from None
     except WriteFailed as failure:
         msg = f"{failure}; free some space and try again"
         raise StoreError(msg) from None
@@ -111,8 +128,6 @@ def _prepare(repair: FolderRepair) -> None:
         msg = (
             f"{repair.folder} has records with right checksums that contradict each"
             f" other ({error.__cause__ or error!r}); restore a backup, and report this"
-    except PermissionError as error:
-        raise unusable(repair.folder, error) from None
             " as a bug"
         )
         raise StoreError(msg) from error

@@ -12,7 +12,7 @@ from collections.abc import Generator
 from typing import Any, Final
 
 from felixresp.storage.base import NoAnswer
-from felixresp.storage.checkpoint.backup_file import ChunkWriter
+from felixresp.storage.checkpoint.backup_file import ChunkWriter, UserRows
 from felixresp.storage.checkpoint.image import NAMES
 from felixresp.storage.formats.records import State
 from felixresp.storage.postgresql.checkpoint.record_reads import FETCH, Page
@@ -39,10 +39,12 @@ class BackupReader:
         self._state = state
         self._unread = deque((name, Page.first(b"")) for name in NAMES)
 
-    def chunks(self, loop: asyncio.AbstractEventLoop) -> Generator[bytes | None]:
+    def chunks(
+        self, loop: asyncio.AbstractEventLoop, users: UserRows
+    ) -> Generator[bytes | None]:
         """Yield the file, and None while a page is on its way. Raises StoreError."""
         place = self._table.place
-        writer = ChunkWriter(place)
+        writer = ChunkWriter(place, users)
         reading = loop.create_task(self._begin())
 
         try:
@@ -54,7 +56,7 @@ class BackupReader:
                 reading = loop.create_task(self._read())
                 for name, rows in pages:
                     yield from writer.add(name, iter(rows))
-            yield writer.end()
+            yield from writer.end()
         except PG_ERRORS as error:
             msg = f"{place} does not answer: {describe_error(error)}"
             raise NoAnswer(msg) from error
