@@ -14,6 +14,7 @@ from felixresp.cli.admin.dead.tables import reason_lines
 from felixresp.cli.admin.queue_argument import queue_name
 from felixresp.cli.failures import end_by_signal, warn
 from felixresp.cli.jobs.listing import job_table
+from felixresp.cli.jobs.other_groups import json_losses
 from felixresp.cli.jobs.redriving import OrphanNotes
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
@@ -146,10 +147,7 @@ def json_result(action: Action, *, in_full: bool = True) -> dict[str, object]:
     if action.busy:
         result["busy"] = action.busy
     if action.losses:
-        result["other_groups"] = [
-            {"group": group, "unfinished": 0, "dead": 0, **counts}
-            for group, counts in sorted(action.losses.items())
-        ]
+        result |= json_losses(action.losses)
 
     if in_full:
         result["errors"] = [

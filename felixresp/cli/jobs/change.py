@@ -72,8 +72,8 @@ def add_parsers(commands: Subparsers) -> None:
             command.add_argument(
                 "--for-all-groups",
                 action="store_true",
-                help="with --yes, cancel the selected jobs even if other groups lose"
-                " unfinished jobs or dead letters",
+                help="with --yes, cancel even if other groups lose unfinished jobs or"
+                " dead letters",
             )
 
         command.set_defaults(act=_run, change=change, **NO_REDRIVE_FLAGS)

@@ -9,20 +9,22 @@ from felixresp.cli.admin.confirmation import confirmed
 from felixresp.cli.jobs.change_many import change_selection
 from felixresp.cli.jobs.killing import kill_hints, wait_for_kill
 from felixresp.cli.jobs.listing import job_table
+from felixresp.cli.jobs.other_groups import check_losses, json_losses
 from felixresp.cli.jobs.redriving import read_override, read_restart, refuse_orphan
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.errors import FatalError
 from felixresp.text.escaping import printable
-from felixresp.tools.display import redrives
+from felixresp.tools.display import bulk, redrives
 from felixresp.tools.display.hints import hint
 from felixresp.tools.display.jobs import (
     CHANGES,
     NOT_ENDED,
     effect,
 )
+from felixresp.tools.queries.bulk.other_groups import Losses, OtherGroups
 from felixresp.tools.queries.bulk.survey import Selection
-from felixresp.tools.queries.changing import APPLIES, JobChange
+from felixresp.tools.queries.changing import APPLIES, JobChange, deletes_entry
 from felixresp.tools.queries.connection import Client
 from felixresp.tools.queries.jobs import Job
 from felixresp.tools.queries.queues.lookup import QueueGroup
@@ -41,9 +43,14 @@ def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> 
     change.override = read_override(args)
     if job.state == "dead":
         refuse_orphan(server, queue.group, job, args)
+
+    losses: Losses = {}
+    if deletes_entry(args.change, job):
+        losses = check_losses(server, OtherGroups.of_job(queue, job), args)
     if not args.json and (args.dry_run or not args.yes):
-        print(*job_table(Terminal(), [job], queue.now), sep="\n")
-        print(redrives.FROM_START if change.restart else effect(args.change, job))
+        _print_preview(change, losses, queue.now)
+    elif losses and args.dry_run:
+        print(json_line(json_losses(losses)))
 
     if args.dry_run:
         return 0
@@ -60,6 +67,13 @@ def change_one(server: Client, queue: QueueGroup, job: Job, args: Namespace) -> 
 
     _print_outcome(change, args)
     return wait_for_kill(server, change) if args.change == "kill" else 0
+
+
+def _print_preview(change: JobChange, losses: Losses, now: int) -> None:
+    print(*job_table(Terminal(), [change.job], now), sep="\n")
+    print(redrives.FROM_START if change.restart else effect(change.change, change.job))
+    for name, text in bulk.loss_rows(losses):
+        print(f"{name}: {text}")
 
 
 def _print_outcome(change: JobChange, args: Namespace) -> None:

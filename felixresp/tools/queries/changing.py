@@ -31,6 +31,12 @@ APPLIES = {
 }
 
 
+def deletes_entry(change: str, job: Job) -> bool:
+    """Tell whether the change takes the job from all groups of its stream. The entry of
+    a cancelling job is deleted already."""
+    return change in ("cancel", "kill") and job.state != "cancelling"
+
+
 class JobChange:
     """A change of a job, in the state in which it was confirmed.
 

@@ -1,8 +1,9 @@
-"""A bulk cancel names the other groups that would lose jobs, and --yes refuses it."""
+"""A cancel names the other groups that would lose jobs, and --yes refuses it."""
 
 import json
 import random
 import re
+from urllib.parse import urlencode
 
 import pytest
 
@@ -193,3 +194,59 @@ def test_the_dashboard_names_the_group_to_a_limited_user(redis, server, limit, w
         )
 
     assert warning in question.text
+
+
+def one_job(redis, state):
+    """Add a job that has this state in the group workers, and return its ID."""
+    create(redis)
+    if state == "retrying":
+        return fail(redis, KEYS[2], "send", 1, "down")[0]
+    due = {"run_after": f"+{HOUR_MS}"} if state == "scheduled" else {}
+    id_ = redis.xadd(KEYS[2], {"task": "send", **due})
+    if state == "running":
+        redis.xreadgroup("workers", "w1", {KEYS[2]: ">"})
+    return id_
+
+
+@pytest.mark.parametrize("kill", ["", "--kill"])
+@pytest.mark.parametrize("state", ["waiting", "scheduled", "retrying", "running"])
+def test_a_cancel_by_id_needs_the_flag_too(redis, call, state, kill):
+    id_ = one_job(redis, state)
+    redis.xgroup_create(KEYS[2], "billing", 0)
+    cancel = f"{CANCEL} {id_} {kill}"
+
+    dry_run = call(f"{cancel} --dry-run")
+    question = call(cancel, typed="n\n", status=1)
+    refusal = call(f"{cancel} --yes", status=1)
+
+    for text in dry_run, question, refusal:
+        assert "billing would lose 1 unfinished job." in text
+    assert "--for-all-groups" in refusal
+    assert losses(call, f"{id_} {kill}") == {"billing": (1, 0)}
+    # A plain consumer cannot kill its code, and the command reports that by its status.
+    status = int(bool(kill) and state == "running")
+    call(f"{cancel} --yes --for-all-groups", status=status)
+    assert not redis.execute_command("XJOB", "GET", KEYS[2], "billing", id_)
+
+
+def test_a_cancel_by_id_needs_no_flag_once_the_others_have_finished(redis, call):
+    id_ = one_job(redis, "retrying")
+    deliver_to_billing(redis, KEYS[2])
+    settle(redis, KEYS[2], "finished", id_)
+
+    assert "Other groups" not in call(f"{CANCEL} {id_} --dry-run")
+    assert "cancelled" in call(f"{CANCEL} {id_} --yes")
+
+
+@pytest.mark.parametrize("do", ["cancel", "kill", "run", "dead-letter"])
+def test_the_dashboard_names_the_group_that_would_lose_one_job(redis, reader, do):
+    id_ = one_job(redis, "retrying")
+    deliver_to_billing(redis, KEYS[2])
+    settle(redis, KEYS[2], "dead", id_)
+    query = urlencode({"do": do, "key": KEYS[2], "group": "workers", "id": id_})
+
+    question = reader.get(f"/job?{query}").text
+
+    assert "this job" in question
+    is_named = "billing would lose 1 dead letter." in question
+    assert is_named == (do in ("cancel", "kill"))

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from math import ceil
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.client.waking import wake_parents
 from felixresp.tools.queries.bulk.dead_letters import xdlq
+from felixresp.tools.queries.bulk.other_groups import Losses
 from felixresp.tools.queries.bulk.survey import Batch, Selection
 from felixresp.tools.queries.ending import Ended, Ending
 from felixresp.tools.queries.queues.redriving import redrive
@@ -50,8 +51,7 @@ class Action:
         self.selection = selection
         self.restart = restart
         self.override = override
-        # What a cancel would take from other groups: see OtherGroups.
-        self.losses: Mapping[bytes, Mapping[str, int]] = {}
+        self.losses: Losses = {}  # What a cancel would take from other groups.
 
         self.done = 0
         self.gone = 0  # Jobs that had left the selection's state.

@@ -6,7 +6,7 @@ A cancel deletes entries from the stream, so each group loses those that it stil
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from felixresp.client.errors import ReplyError, lacks_permission
 from felixresp.client.reply_maps import named
@@ -16,7 +16,13 @@ from felixresp.engine.ids import MAX_ID, EntryID, parse_id
 from felixresp.tools.queries.bulk.filter import Filter
 from felixresp.tools.queries.bulk.scan_page import scan_page
 from felixresp.tools.queries.bulk.survey import Batch, Selection
+from felixresp.tools.queries.jobs import Job
+from felixresp.tools.queries.queues.lookup import QueueGroup
 from felixresp.tools.queries.text_replies import as_bytes
+
+# For each group that loses jobs, the numbers of "unfinished" and "dead" ones. Jobs are
+# "unchecked" if the user may not look at the group.
+Losses = Mapping[bytes, Mapping[str, int]]
 
 _NEEDED_STATES = "waiting", "running", "retrying", "suspended", "dead"
 
@@ -25,14 +31,16 @@ class OtherGroups:
     """The selected jobs that other groups still need. Run each of ``steps()``."""
 
     def __init__(self, streams: Sequence[Stream], selection: Selection) -> None:
-        # For each group that loses jobs, the numbers of "unfinished" and "dead" ones.
-        # Jobs are "unchecked" if the user may not look at the group.
         self.losses = defaultdict[bytes, Counter[str]](Counter)
         self._streams = {stream.key: stream for stream in streams}
         self._selection = selection
         self._groups_by_key: dict[bytes, list[bytes]] = {}
         # For each key, group and state, the lowest ID that its next job may have.
         self._next_ids = defaultdict[tuple[bytes, bytes, str], EntryID](int)
+
+    @classmethod
+    def of_job(cls, queue: QueueGroup, job: Job) -> OtherGroups:
+        return cls(queue.streams, Selection.of(queue.group, job.state, [job]))
 
     def steps(self) -> Iterator[RoundTrips[None]]:
         for batch in self._selection.peek_batches():

@@ -9,6 +9,7 @@ from dataclasses import replace
 from felixresp.client.errors import ReplyError
 from felixresp.job_format import queue_of
 from felixresp.text.escaping import printable
+from felixresp.tools.display.bulk import loss_rows
 from felixresp.tools.display.history import record_summary
 from felixresp.tools.display.jobs import (
     CHANGES,
@@ -19,7 +20,8 @@ from felixresp.tools.display.jobs import (
     not_killed,
     progress,
 )
-from felixresp.tools.queries.changing import APPLIES, JobChange
+from felixresp.tools.queries.bulk.other_groups import Losses, OtherGroups
+from felixresp.tools.queries.changing import APPLIES, JobChange, deletes_entry
 from felixresp.tools.queries.finding import AmbiguousID
 from felixresp.tools.queries.history import find_success
 from felixresp.tools.queries.jobs import Job
@@ -49,6 +51,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
     if _PERMISSIONS.get(do, do) not in queue.allowed:
         return read_only(visit, "@manage")
 
+    losses = await _count_losses(visit, queue, job) if deletes_entry(do, job) else {}
     now = " now" if do == "run" else ""
     names: dict[str, Value | None] = {
         "key": queue.key,
@@ -63,13 +66,20 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
         group=queue.name,
         back=_back(visit, queue, job.state),
         title=f"{CHANGES[do].verb} this job{now}?",
-        rows=job_rows(do, job, queue.now),
+        rows=[*job_rows(do, job, queue.now), *loss_rows(losses)],
         route="job",
         hidden=[("do", do), ("was", job.state), *names.items()],
         button=f"{CHANGES[do].verb} the job{now}",
         is_destructive=do != "run",
         alternative=kill if (do, job.state) == ("cancel", "running") else None,
     ).page(queue.now)
+
+
+async def _count_losses(visit: Visit, queue: QueueView, job: Job) -> Losses:
+    others = OtherGroups.of_job(queue.found, job)
+    for step in others.steps():
+        await visit.session.server.run(step)
+    return others.losses
 
 
 async def change_job(visit: Visit) -> Redirect | Message:
