@@ -14,6 +14,7 @@ from pathlib import Path
 from traceback import extract_tb
 from typing import Any, NoReturn
 
+from felixresp.argument_types import StoreOnce
 from felixresp.system.out_of_memory import describe_error, lacks_memory
 from felixresp.system.processes import SIGPIPE
 
@@ -29,7 +30,15 @@ _FLAG = re.compile(r"--[a-z][a-z-]*(?==|$)|-[a-zA-Z]")
 
 
 class Parser(ArgumentParser):
-    """An ArgumentParser whose errors never echo an argument that may be a password."""
+    """An ArgumentParser whose errors never echo an argument that may be a password.
+
+    A flag without an ``action`` refuses a second value, unless ``last_flag_wins``.
+    """
+
+    def __init__(self, *, last_flag_wins: bool = False, **options: Any) -> None:
+        super().__init__(**options)
+        if not last_flag_wins:
+            self.register("action", None, StoreOnce)
 
     def parse_args(self, args: Any = None, namespace: Any = None) -> Any:
         return self._reject_extra(*self.parse_known_args(args, namespace))

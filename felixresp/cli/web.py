@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from importlib.util import find_spec
 from ipaddress import ip_address
 
-from felixresp.argument_types import non_blank
+from felixresp.argument_types import LAST_WINS, non_blank
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.server_argument import DEFAULT, is_server_url, url_in_environment
 from felixresp.cli.temporary_server import DidNotStart
@@ -138,6 +138,7 @@ def parser() -> argparse.ArgumentParser:
     )
     command.add_argument(
         "--listen",
+        action=LAST_WINS,
         type=non_blank,
         default="127.0.0.1",
         metavar="ADDRESS",
@@ -152,10 +153,15 @@ def parser() -> argparse.ArgumentParser:
         " are still shown",
     )
     command.add_argument(
-        "--port", type=int, default=8379, help="port to listen on (default: 8379)"
+        "--port",
+        action=LAST_WINS,
+        type=int,
+        default=8379,
+        help="port to listen on (default: 8379)",
     )
     command.add_argument(
         "--public-url",
+        action=LAST_WINS,
         type=non_blank,
         metavar="URL",
         help="the URL that browsers use for the dashboard; needed behind a reverse"

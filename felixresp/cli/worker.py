@@ -40,6 +40,8 @@ def parser() -> argparse.ArgumentParser:
         description=_DESCRIPTION,
         epilog=_EXAMPLES,
         formatter_class=argparse.RawDescriptionHelpFormatter,
+        # As for the server, a user's flags may follow those of an image or a unit file.
+        last_flag_wins=True,
     )
     command.add_argument(
         "app",

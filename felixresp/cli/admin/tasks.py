@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from felixresp.argument_types import non_empty_bytes
+from felixresp.argument_types import LAST_WINS, non_empty_bytes
 from felixresp.cli.admin import invocation
 from felixresp.cli.admin.missing_queue import elsewhere
 from felixresp.cli.failures import Parser
@@ -68,6 +68,7 @@ def parser() -> ArgumentParser:
     )
     command.add_argument(
         "--sort",
+        action=LAST_WINS,
         choices=SORTS,
         default="failing",
         metavar="COLUMN",
@@ -75,6 +76,7 @@ def parser() -> ArgumentParser:
     )
     command.add_argument(
         "--count",
+        action=LAST_WINS,
         type=int,
         default=20,
         metavar="N",

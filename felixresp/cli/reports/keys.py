@@ -5,6 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Sequence
 
+from felixresp.argument_types import LAST_WINS
 from felixresp.cli.admin.invocation import describe, perform
 from felixresp.cli.admin.queue_argument import (
     add_queue,
@@ -68,6 +69,7 @@ def parser() -> ArgumentParser:
     add_key(which, "only this key")
     command.add_argument(
         "--count",
+        action=LAST_WINS,
         type=int,
         default=20,
         metavar="N",

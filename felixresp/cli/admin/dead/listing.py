@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 
-from felixresp.argument_types import non_blank
+from felixresp.argument_types import LAST_WINS, non_blank
 from felixresp.cli.admin.dead.filters import add_filters, read_filter, server_time
 from felixresp.cli.admin.dead.tables import letter_lines, reason_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
@@ -66,6 +66,7 @@ def add_parser(commands: Subparsers) -> None:
     add_filters(command)
     command.add_argument(
         "--count",
+        action=LAST_WINS,
         type=int,
         default=20,
         metavar="N",
