@@ -38,7 +38,8 @@ _GROUP: Final = GROUP.encode()
 # The first group of both patterns is the stream's key, which is in braces unless it has
 # a hash tag.
 _NAME: Final = re.compile(rb"([^}]*\}.*):once:[0-9a-f]{32}", re.DOTALL)
-_STEPS: Final = re.compile(rb"([^}]*\}.*?):result:(.+?):steps(?=:|\Z)", re.DOTALL)
+# The atomic group tries only the first ":result:". If that fails, so would all others.
+_STEPS: Final = re.compile(rb"(?>([^}]*\}.*?):result:)(.+?):steps(?=:|\Z)", re.DOTALL)
 _NAME_END_BYTES: Final = 37  # "once:" and the digest.
 _LETTER_O: Final = 111
 _KEY_BYTES_MAX: Final = 4096  # A longer key could take _STEPS too long.
