@@ -1,7 +1,7 @@
 """Glob patterns as Redis matches them: ``*`` ``?`` ``[a-z]`` ``[^a]`` ``\\``.
 
-Matching backtracks only to the latest ``*``, so for any pattern the time is at most the
-product of the two lengths.
+Matching backtracks only to the latest ``*``. The time is linear, unless the pattern has
+``?``, ``[`` or ``\\``: then it is at most the product of the two lengths, spent in C.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from felixresp.system.gil import in_slices
 # Below, 0x2A is *, 0x3F is ?, 0x5B is [, 0x5C is \ and 0x5D is ].
 
 _COMPILED_BYTES_MAX = 64  # A longer pattern takes more time to compile than to match.
+# Compiling takes about as long as reading a pattern this often, plus this many bytes.
+_COMPILING_READS, _COMPILING_BYTES = 16, 1024
 
 _ESCAPED = re.compile(rb"\\(.)", re.DOTALL)
 _SPECIAL = re.compile(rb"[*?\[]")
@@ -94,12 +96,12 @@ def _cached(pattern: bytes) -> Match:
 def _expression(pattern: bytes) -> bytes:
     """Translate a pattern to a regular expression."""
     # Translate each run, which is a part of the pattern between two stars.
-    runs, pos = [b""], 0
+    runs, pos = [bytearray()], 0
     while pos < len(pattern):
         byte = pattern[pos]
         pos += 1
         if byte == 0x2A:
-            runs.append(b"")
+            runs.append(bytearray())
         elif byte == 0x3F:
             runs[-1] += b"."
         elif byte == 0x5B:
@@ -115,7 +117,8 @@ def _expression(pattern: bytes) -> bytes:
 
     # Join the runs. An atomic group keeps a middle run at its first occurrence, so that
     # matching does not backtrack.
-    first, *middle, last = [b"", *runs] if len(runs) == 1 else runs
+    parts = [bytes(run) for run in runs]
+    first, *middle, last = [b"", *parts] if len(parts) == 1 else parts
     found = b"".join(b"(?>.*?%b)" % run for run in middle if run)
     anything = b".*" if len(runs) > 1 else b""
     return b"%b%b%b%b\\Z" % (first, found, anything, last)
@@ -134,16 +137,22 @@ def matches(pattern: bytes, text: bytes) -> bool:
 
     pos, at = 0, 0
     star, star_at = -1, 0  # Where to backtrack to after a mismatch.
+    # Backtracking reads the pattern again. Once that has cost as much as compiling
+    # would, the compiled pattern takes over.
+    bytes_left = _COMPILING_READS * len(pattern) + _COMPILING_BYTES
     while at < len(text):
         if pos < len(pattern) and pattern[pos] == 0x2A:
             star, star_at = pos, at
             pos += 1
             continue
 
-        after = _match_one(pattern, pos, text[at]) if pos < len(pattern) else -1
-        if after >= 0:
+        after = _match_one(pattern, pos, text[at]) if pos < len(pattern) else -pos
+        if after > 0:
             pos, at = after, at + 1
         elif star >= 0:
+            bytes_left -= -after - star
+            if bytes_left < 0:
+                return Glob(pattern).matches(text)
             star_at += 1
             pos, at = star + 1, star_at
         else:
@@ -152,7 +161,7 @@ def matches(pattern: bytes, text: bytes) -> bool:
 
 
 def _match_one(pattern: bytes, pos: int, byte: int) -> int:
-    """Match one byte; return the next position in the pattern, or -1."""
+    """Match one byte; return the pattern's next position, negated at a mismatch."""
     match pattern[pos]:
         case 0x3F:
             return pos + 1
@@ -160,14 +169,14 @@ def _match_one(pattern: bytes, pos: int, byte: int) -> int:
             return _match_class(pattern, pos + 1, byte)
         case 0x5C if pos + 1 < len(pattern):
             pos += 1
-    return pos + 1 if pattern[pos] == byte else -1
+    return pos + 1 if pattern[pos] == byte else -(pos + 1)
 
 
 def _match_class(pattern: bytes, pos: int, byte: int) -> int:
     """Like _match_one, for a character class; ``pos`` is just after the ``[``."""
     ranges, negated, after = _read_class(pattern, pos)
     found = any(low <= byte <= high for low, high in ranges)
-    return -1 if found == negated else after
+    return -after if found == negated else after
 
 
 def _read_class(

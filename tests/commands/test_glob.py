@@ -116,3 +116,11 @@ def test_a_class_is_read_once_however_many_bytes_it_has() -> None:
 
     assert match(b"ab")
     assert not match(b"ba")
+
+
+@pytest.mark.parametrize("run", [b"a", b"?", b"[a-c]", b"\\a"])
+def test_a_match_that_backtracks_for_long_has_the_same_result(run: bytes) -> None:
+    pattern = b"x*%bb*y" % (run * 50)
+
+    assert matches(pattern, b"x%bb-y" % (b"a" * 5000))
+    assert not matches(pattern, b"x%b-y" % (b"a" * 5000))
