@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -33,7 +32,6 @@ _Typed = Mapping[str, bytes]  # The form's inputs, by name.
 _INPUTS = "task", "args", "kwargs", "fields"
 # The confirmation holds the inputs in hidden fields, and must fit into a request again.
 _BYTES_MAX, _FIELDS_MAX = 16 * 1024, 50
-_EQUALS = re.compile(rb"\s*=\s*")
 _NOTHING = "Nothing was enqueued."
 _CELERY = Message(
     409,
@@ -107,7 +105,7 @@ def _fields(queue: QueueView, typed: _Typed, job_id: bytes) -> Fields:
     """Return the fields of the typed job. Raises ValueError with the mistake."""
     task, args, kwargs, text = typed.values()
     lines = filter(None, map(bytes.strip, text.splitlines()))
-    pairs = [_EQUALS.sub(b"=", line, count=1) for line in lines]
+    pairs = [b"=".join(map(bytes.strip, line.split(b"=", 1))) for line in lines]
     if sum(map(len, typed.values())) > _BYTES_MAX or len(pairs) > _FIELDS_MAX:
         msg = f"the job is too large: use {hint('jobs enqueue', queue.key)} instead"
         raise ValueError(msg)
