@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from felixresp.tools.web.visit import Visit
 
+KEY_FIELDS = "job_key", "typed_key"
+
 
 def read_key(visit: Visit) -> bytes | None:
     return visit.text("typed_key").encode() or visit.name("job_key") or None
@@ -15,5 +17,5 @@ def read_key(visit: Visit) -> bytes | None:
 
 def has_empty_key(visit: Visit) -> bool:
     """Tell whether the filter is given but empty, so that a change would take all."""
-    is_given = "job_key" in visit.values or "typed_key" in visit.values
+    is_given = any(field in visit.values for field in KEY_FIELDS)
     return is_given and read_key(visit) is None

@@ -189,3 +189,14 @@ def test_lists_point_to_the_dead_letters_they_omit(call, redis, mail, server):
     assert "1 dead letter: felixresp dead list mail" in call("jobs list mail")
     printed = call(f"dead list {server.url}/3")
     assert printed.endswith(f": felixresp dead list --url {server.url}\n")
+
+
+@pytest.mark.parametrize("name", ["q", "task", "pattern", "job_key", "state"])
+def test_the_page_refuses_a_repeated_filter(redis, reader, name):
+    fail(redis, "shop", "send", 1, TRACE)
+    form = reader.get("/jobs?key=shop&state=retrying").forms["select"]
+    twice = (name, "waiting"), (name, "retrying")
+
+    refused = reader.send(form, ("do", "cancel"), ("which", "match"), *twice)
+
+    assert "A filter is repeated" in refused.text

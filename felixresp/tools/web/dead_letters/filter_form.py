@@ -7,7 +7,7 @@ from typing import Any
 
 from felixresp.tools.display import bulk
 from felixresp.tools.queries.bulk.filter import Filter
-from felixresp.tools.web.key_filter import has_empty_key, read_key
+from felixresp.tools.web.key_filter import KEY_FIELDS, has_empty_key, read_key
 from felixresp.tools.web.links import Value
 from felixresp.tools.web.visit import Visit
 
@@ -30,7 +30,8 @@ _HAS_NONE = {"task": "no_task", "pattern": "no_reason", "exactly": "empty_reason
 
 
 def has_unusable_filter(visit: Visit) -> bool:
-    """Whether a filter is empty or mistyped, so that a change would take too much."""
+    """Whether a filter is empty, mistyped or repeated, so that a change would take too
+    much."""
     if has_empty_key(visit):
         return True
     usable = {
@@ -39,6 +40,8 @@ def has_unusable_filter(visit: Visit) -> bool:
     usable |= {name: visit.number(name) > 0 for name in ("since", "until")}
     for name, choices in (("cause", CAUSES), ("age", AGES)):
         usable[name] = bool(_choice(visit, name, choices))
+    if visit.has_conflict((*usable, *KEY_FIELDS)):
+        return True
     return not all(usable.get(name, True) for name in visit.values)
 
 

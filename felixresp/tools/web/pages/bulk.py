@@ -23,7 +23,7 @@ from felixresp.tools.queries.jobs import Job
 from felixresp.tools.web import bulk_change
 from felixresp.tools.web.access.sessions import ACTIONS_MAX
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
-from felixresp.tools.web.key_filter import has_empty_key
+from felixresp.tools.web.key_filter import KEY_FIELDS, has_empty_key
 from felixresp.tools.web.links import Link, Value
 from felixresp.tools.web.question import Example, Question
 from felixresp.tools.web.queue_page.job_list import filter_values, read_filter
@@ -32,6 +32,7 @@ from felixresp.tools.web.refusals import error_text, no_change, read_only
 from felixresp.tools.web.visit import Flash, Message, Page, Redirect, Visit
 
 WAIT_S = 2.0  # After this time, a request is answered with the progress so far.
+_FILTER_FIELDS = "q", "task", "pattern"
 _NO_SUCH_PLAN = Message(
     404,
     "This selection is no longer kept",
@@ -93,9 +94,12 @@ async def select(visit: Visit) -> Redirect | Message:
         return read_only(visit, "@manage")
 
     back = {**queue.values, "state": state, **filter_values(filter_)}
-    given = (name for name in ("q", "task", "pattern") if name in visit.values)
+    given = (name for name in _FILTER_FIELDS if name in visit.values)
     if has_empty_key(visit) or any(not visit.text(name).strip() for name in given):
         text = "A filter is empty. Select the jobs again."
+        return Redirect("jobs", back, no_change(text, is_bad=True))
+    if visit.has_conflict(("state", *_FILTER_FIELDS, *KEY_FIELDS)):
+        text = "A filter is repeated. Select the jobs again."
         return Redirect("jobs", back, no_change(text, is_bad=True))
 
     selection = Selection(queue.keys, queue.group, [state], filter_)
