@@ -143,3 +143,18 @@ def test_an_entry_id_wins_over_an_own_id(call, redis):
 def test_a_scheduled_job_without_a_group_is_explained_by_its_own_id(call, redis, mail):
     redis.xgroup_destroy("mail", "workers")
     assert mail["scheduled"] in call("explain mail own-scheduled")
+
+
+@pytest.mark.parametrize("name", ["text", "task", "reason", "until", "job_key"])
+def test_the_page_refuses_a_repeated_filter(reader, dead, name):
+    refused = reader.get(f"/ask?do=discard&key=mail&which=match&{name}=1&{name}=2")
+
+    assert refused.status == 400
+    assert "A filter is empty or not valid" in refused.text
+    assert dead() == ALL
+
+
+def test_a_time_before_1970_is_not_an_age(call, dead):
+    call("dead discard mail --until 1969-12-31T23:59:59.999 --yes")
+
+    assert dead() == ALL

@@ -71,7 +71,8 @@ def _parse_time(text: str) -> int:
     except ValueError:
         msg = f"{text!r} is neither an age like 15m nor a time like 2030-01-31T23:59"
         raise ArgumentTypeError(msg) from None
-    return int((then if then.tzinfo else then.replace(tzinfo=UTC)).timestamp() * 1000)
+    ms = int((then if then.tzinfo else then.replace(tzinfo=UTC)).timestamp() * 1000)
+    return max(ms, 0)  # A time before 1970 would be taken for an age.
 
 
 def read_filter(server: Client, args: Namespace) -> Filter:
