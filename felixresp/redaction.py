@@ -21,8 +21,10 @@ SECRET_SETTINGS: Final = (
 _JOINED = re.compile(
     r"(requirepass|(master|primary)auth|key.file.pass)[\s=:]+\S|\s>\S", re.IGNORECASE
 )
-_ASSIGNED = re.compile(r"(pas+(w\w*)?|pwd)\s*=", re.IGNORECASE)
-_CREDENTIALS = re.compile(r"(^|:/+)[^/:]*:[^/]*@|://.*@", re.DOTALL)
+# A search must not read the rest of the text again from each start. So "(?!...)" ends
+# an attempt where the next one begins, here and below.
+_ASSIGNED = re.compile(r"(pas+(w((?!pas+w)\w)*)?|pwd)\s*=", re.IGNORECASE)
+_CREDENTIALS = re.compile(r"(^|:/+)[^/:]*:[^/]*@|://((?!://).)*@", re.DOTALL)
 _PASSWORD_BEFORE_HOST = re.compile(r"://[^/:@]*:[^/]*@")
 _NAME = re.compile(r"(?!.*(requirepass|file.pass).)[a-z][\w-]{0,63}", re.I | re.ASCII)
 _URL = re.compile(r"[^:]*://([^/?#]*)([^?#]*)\??([^#]*)(.*)", re.DOTALL)
@@ -30,7 +32,8 @@ _HOST = re.compile(r"(\[[^]]*\]|[^:@]*)(:([0-9]{0,5}))?")
 _WRONG_SEPARATOR = re.compile(r"[; ]|%3a", re.IGNORECASE)
 _PORT_MAX = 65535
 _NEWLINE_IN_URL = re.compile(
-    r"://[^/?#:]*:[^/?#]*([\r\n]|%0[ad])@|[?&]password=[^&]*([\r\n]|%0[ad])(&|\Z)",
+    r"://[^/?#:]*:[^/?#]*([\r\n]|%0[ad])@"
+    r"|[?&]password=((?!\?password=)[^&])*([\r\n]|%0[ad])(&|\Z)",
     re.IGNORECASE,
 )
 

@@ -20,12 +20,17 @@ from felixresp.system.processes import SIGPIPE
 
 EXIT_INCOMPLETE = 3  # The status of a tool that has finished, but without some jobs.
 
+_PASSWORD_OPTION = re.compile(r"(?<=password=)[^\s&]+", re.IGNORECASE)
+# The group "rest" takes a word without "@" whole, or each ":/" in it would start a new
+# search for one.
 _SECRET = re.compile(
-    r"(?<=:/)(?!/USER:PASSWORD@)/*[^\s/:]*:\S*(?=@)|(?<=password=)[^\s&]+",
+    r"(?<=:/)(?!/USER:PASSWORD@)/*[^\s/:]*:(?:\S*(?=@)|(?P<rest>\S*))|"
+    + _PASSWORD_OPTION.pattern,
     re.IGNORECASE,
 )
+_URL_SIGN = re.compile(r":/|@|password=")
 # In a usage error the URL may be mistyped too, so hide everything from its start on.
-_URL_AND_REST = re.compile(r"""(['"].*|\S*)(:/|@|password=).*""", re.DOTALL)
+_URL_AND_REST = re.compile(rf"""(['"]|(?<!\S)\S*({_URL_SIGN.pattern})).*""", re.DOTALL)
 _FLAG = re.compile(r"--[a-z][a-z-]*(?==|$)|-[a-zA-Z]")
 
 
@@ -47,13 +52,21 @@ class Parser(ArgumentParser):
         return self._reject_extra(*self.parse_known_intermixed_args(args, namespace))
 
     def error(self, message: str) -> NoReturn:
-        super().error(_URL_AND_REST.sub("***", message))
+        super().error(_without_url(message))
 
     def _reject_extra(self, parsed: Namespace, extra: Sequence[str]) -> Namespace:
         if extra:
             flags = (match[0] if (match := _FLAG.match(a)) else "***" for a in extra)
             self.error(f"unrecognized arguments: {' '.join(flags)}")
         return parsed
+
+
+def _without_url(message: str) -> str:
+    return _URL_AND_REST.sub("***", message) if _URL_SIGN.search(message) else message
+
+
+def _masked(found: re.Match[str]) -> str:
+    return "***" if found["rest"] is None else _PASSWORD_OPTION.sub("***", found[0])
 
 
 def fail(reason: object) -> int:
@@ -66,7 +79,7 @@ def warn(reason: object) -> None:
     """Print to standard error. Passwords are masked, because a URL may have been typed
     in place of a file or a key."""
     with suppress(OSError):
-        print(f"felixresp: {_SECRET.sub('***', str(reason))}", file=sys.stderr)
+        print(f"felixresp: {_SECRET.sub(_masked, str(reason))}", file=sys.stderr)
 
 
 def note(*lines: str) -> None:

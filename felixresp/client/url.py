@@ -20,7 +20,7 @@ _PORT = 6379
 _HOST = re.compile(r"([\w%-]{1,63}(\.|$))+|[0-9a-f.]*:[0-9a-f:.]+(%[\w.-]+)?")
 _DATABASE = re.compile(r"[0-9]{0,9}")
 # A password that slipped into the path of a socket.
-_PASSWORD_IN_PATH = re.compile(r":.*@|@/|password=", re.IGNORECASE | re.DOTALL)
+_PASSWORD_IN_PATH = re.compile(r":[^:]*@|@/|password=", re.IGNORECASE)
 _MAY_HAVE_AT = "username", "password", "client_name", "ssl_"
 _FALSE = "0", "f", "false", "n", "no"
 _VERIFY = {"none": ssl.CERT_NONE, "optional": ssl.CERT_OPTIONAL}

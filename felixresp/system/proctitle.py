@@ -15,7 +15,8 @@ _FLAGS = "|".join((*SECRET_SETTINGS, "store")).encode()
 _PASSWORDS = (
     rb"[\0\s]--(?:%b)[\0\s=]([^\0]*)" % _FLAGS,
     rb"[\0\s]>([^\0]*)",
-    rb"://[^/?#:@\0]*:([^\0]*)@",
+    # An argument without "@" matches whole, or each further URL would search it again.
+    rb"://[^/?#:@\0]*:(?:([^\0]*)@|[^\0]*)",
     rb"[?&]\w*password=([^&\0]*)",
 )
 
@@ -30,7 +31,8 @@ def hide_passwords() -> None:
             arguments = os.pread(memory.fileno(), end - start, start)
             for pattern in _PASSWORDS:
                 for found in re.finditer(pattern, arguments, re.IGNORECASE):
-                    stars = b"*" * len(found[1])
-                    os.pwrite(memory.fileno(), stars, start + found.start(1))
+                    if found[1]:
+                        stars = b"*" * len(found[1])
+                        os.pwrite(memory.fileno(), stars, start + found.start(1))
     except OSError, ValueError:
         return
