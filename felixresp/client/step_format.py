@@ -88,6 +88,12 @@ class Parent(NamedTuple):
             words.append(self.return_exceptions)
         return json.dumps(words, separators=(",", ":"))
 
+    @staticmethod
+    def text_start(stream: str, job_id: str, entry_id: str) -> str:
+        """Return how the field begins in every child of this job."""
+        array = json.dumps([stream, job_id, entry_id], separators=(",", ":"))
+        return array.removesuffix("]") + ","
+
     @classmethod
     def read(cls, text: str) -> Parent | None:
         """Parse the field, or return None if it has another format.

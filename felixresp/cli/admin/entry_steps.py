@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
+from felixresp.client.step_format import Parent
 from felixresp.text.escaping import printable, reason_line
 from felixresp.text.formatting import counted, number, timestamp
 from felixresp.tools.display.hints import hint
@@ -14,12 +15,20 @@ from felixresp.tools.display.steps import child_of, join_summary, step_kind, wai
 from felixresp.tools.queries.steps import GROUP, Join, Step, Steps
 
 
-def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
-    if parent := steps.parent:
+def parent_lines(terminal: Terminal, parent: Parent | None) -> Iterator[str]:
+    if parent:
         show = hint("jobs show", parent.stream, GROUP, parent.entry_id)
         yield ""
         yield from terminal.paragraph(child_of(parent))
         yield f"Its parent: {show}"
+
+
+def children_hint(job_id: bytes) -> str:
+    return f"Search for its children: {hint('find', job_id, text=True)}"
+
+
+def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
+    yield from parent_lines(terminal, steps.parent)
     if steps.progress:
         yield ""
         yield from terminal.paragraph(f"Progress: {printable(steps.progress)}")
@@ -51,6 +60,8 @@ def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
     if steps.join:
         yield ""
         yield from _children(terminal, steps.join)
+    if steps.may_have_children:
+        yield children_hint(steps.job_id)
 
 
 def _ended(step: Step) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from felixresp.cli.admin.entry import field_lines, show_entry
+from felixresp.cli.admin.entry_steps import children_hint, parent_lines
 from felixresp.cli.admin.queue_argument import named_queue
 from felixresp.cli.jobs.lookup import missing_job, only_job
 from felixresp.cli.output.json_text import json_line
@@ -95,13 +96,18 @@ def _stored_result(server: Client, keys: Sequence[bytes], own_id: bytes) -> Loca
 
 def _print_record(job: Job, queue: QueueGroup, *, as_json: bool) -> None:
     if as_json:
-        print(json_line(job, steps=Steps()))
+        print(json_line(job, steps=Steps(parent=job.parent)))
         return
     terminal, target = Terminal(), printable(job.key + b" " + queue.group)
     print(f"{terminal.paint('Succeeded', BOLD)}  {printable(job.id)} of {target}")
     for text in (content(job.fields), record_summary(job, queue.now)):
         print(*terminal.paragraph(text), sep="\n")
     print("", *field_lines(terminal, record_fields(job, queue.now)), sep="\n")
+
+    for line in parent_lines(terminal, job.parent):
+        print(line)
+    if job.field(b"steps"):
+        print("", children_hint(job.own_id), sep="\n")
 
 
 def _print_result(found: Located, id_: bytes, *, as_json: bool) -> None:

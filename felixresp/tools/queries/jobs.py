@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from felixresp.client.step_format import Parent
 from felixresp.job_format import job_id_of
 from felixresp.tools.queries.text_replies import as_bytes, as_text
 
@@ -39,6 +40,11 @@ class Job:
         first = first_values(self.fields)
         own_id: bytes = as_bytes(job_id_of(as_text(self.id), first))
         return own_id
+
+    @property
+    def parent(self) -> Parent | None:
+        """Return the job's place in a workflow, if it is a child."""
+        return Parent.read(as_text(self.field(b"parent")))
 
 
 def first_values(fields: Fields) -> dict[str, str]:

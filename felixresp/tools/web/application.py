@@ -22,6 +22,7 @@ from felixresp.tools.web.access.sessions import Sessions
 from felixresp.tools.web.backend import Backend, SignedOut, Unreachable
 from felixresp.tools.web.metrics_endpoint import MetricsEndpoint
 from felixresp.tools.web.pages import bulk, dead_change, give_up, key_change, pausing
+from felixresp.tools.web.pages.children import children
 from felixresp.tools.web.pages.cron import cron, run_now, run_question
 from felixresp.tools.web.pages.enqueue import enqueue, enqueue_form, form_in_outage
 from felixresp.tools.web.pages.entry import entry
@@ -98,6 +99,7 @@ _PAGES: Mapping[str, _PageBuilder] = {
     "keys": keys,
     "key": key_change.question,
     "entry": entry,
+    "children": children,
     "ask": _question,
     "jobs": jobs,
     "job": job_question,

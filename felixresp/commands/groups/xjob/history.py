@@ -18,13 +18,13 @@ from felixresp.job_format import HISTORY_NAME, RECORD_VALUE_BYTES, side_key_byte
 from felixresp.protocol.reply import Map, Reply
 
 SUCCEEDED = b"succeeded"
-# The fields that TEXT searches. Times and counts are left out, because they would match
-# most short numbers.
-_SEARCHED = b"task", b"args", b"kwargs", b"key", b"once", b"id", b"result", b"steps"
-_SHOWN = *_SEARCHED, b"delivered", b"redriven", b"cut"
 # The fields that a record copies from the job's entry. The option KEY works only if the
 # group's key-field is one of them.
 _KEY_FIELDS = b"task", b"args", b"kwargs", b"key", b"once", b"id"
+# The fields that TEXT searches. Times and counts are left out, because they would match
+# most short numbers.
+_SEARCHED = *_KEY_FIELDS, b"result", b"steps", b"parent"
+_SHOWN = *_SEARCHED, b"delivered", b"redriven", b"cut"
 _KEY_NOT_KEPT = b"ERR A history does not keep this group's key-field: search by text"
 
 

@@ -5,6 +5,7 @@ docs/reference/job-format.md describes them.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from felixresp.engine.groups.group import Group
@@ -17,6 +18,8 @@ from felixresp.job_format import HISTORY_NAME, RECORD_VALUE_BYTES
 
 _KEY_SUFFIX: Final = f":{HISTORY_NAME}".encode()
 _COPIED_FIELDS: Final = b"task", b"args", b"kwargs", b"key", b"once"
+# The start of a child's field ``parent``: four JSON strings, its position and the count.
+_PLACE_IN_JOIN: Final = re.compile(rb'\[(?:"(?:[^"\\]|\\.)*+",){4}\d++,\d++(?=[,\]])')
 # A history of up to this length is trimmed exactly. A longer one loses only whole
 # stream nodes, since those can be removed without reading them from disk.
 _EXACT_LENGTH_MAX: Final = 1000
@@ -58,6 +61,7 @@ def record_of(
         (b"redriven", digits_of(redrives) if redrives else b""),
         (b"result", result),
         (b"steps", steps),
+        (b"parent", _short_parent(value_of(entry, b"parent"))),
     ]
     return _as_record(values)
 
@@ -93,6 +97,13 @@ def _redrives(group: Group, id_: EntryID) -> int:
     # If the ack comes late, the job may already be a dead letter.
     letter = group.dead_letters.listed.get(id_)
     return letter.redriven if letter else 0
+
+
+def _short_parent(parent: bytes) -> bytes:
+    """Return a child's field ``parent`` without its ancestors' keys, which can be long.
+    Return nothing for a field of this name that a producer uses for something else."""
+    place = _PLACE_IN_JOIN.match(parent[:RECORD_VALUE_BYTES])
+    return place[0] + b"]" if place else b""
 
 
 def cut_value(value: bytes) -> bytes:
