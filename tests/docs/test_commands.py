@@ -59,7 +59,7 @@ FIELDS = {
         visibility-learned settings state since finished finished-rate blocked-since
         allowed allowed-on-jobs allowed-on-many-jobs
         keys keys-ready unseen expired suspended
-        visibility-set chosen-settings measured history-length key-rules""",
+        visibility-set chosen-settings measured history-length key-rules has-history""",
     "XGROUP WORKERS jobs workers": (
         "name holds oldest attempts since until last-poll connected"
     ),

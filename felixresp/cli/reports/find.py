@@ -144,7 +144,7 @@ def _text_notes(word: bytes, text: TextSearch) -> Iterator[str]:
         yield f"The search stopped before the end of {some_queues(unfinished)}."
 
     yield from without_history(queues)
-    if with_history := [one for one in queues if one.has_history]:
+    if with_history := [one for one in queues if one.history_ms]:
         shortest = max(with_history, key=lambda one: one.history_ms)
         since = timestamp(shortest.history_ms, text.now)
         name = printable(shortest.name)

@@ -282,6 +282,7 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"measured", measured(ctx, group)),
         (b"history-length", _history_length(ctx, group.stream.key)),
         (b"key-rules", admin.key_rules(group, ctx.now_ms).count),
+        (b"has-history", int(_has_history(ctx, group.stream.key))),
     ]
     return Map(tuple(pairs))
 
@@ -291,6 +292,11 @@ def _history_length(ctx: Context, key: bytes) -> int | None:
         return None
     history = history_of(ctx, key)
     return 0 if history is None else history.length
+
+
+def _has_history(ctx: Context, key: bytes) -> bool:
+    """Whether the queue has a history that the user may list, even an empty one."""
+    return may_read_history(ctx, b"xjob|scan", key) and history_of(ctx, key) is not None
 
 
 def _catch_up(ctx: Context, group: Group) -> None:

@@ -15,6 +15,7 @@ from felixresp.tools.queries.queues.groups import as_description
 
 _Row = tuple[str, str]  # A label and a value.
 _COUNT_LIMITS = "max-in-flight", "max-dead-letters", "max-acked-ahead-ranges"
+_BY_TASK = "each task decides"
 # What a setting's value means, where it is not the number that it seems to be.
 _MEANINGS = {
     ("max-attempts", "0"): "no limit",
@@ -28,12 +29,17 @@ _MEANINGS = {
 
 
 def setting_rows(
-    described: Mapping[bytes, Description], *, with_retries: bool = False
+    described: Mapping[bytes, Description],
+    *,
+    is_of_tasks: bool,
+    with_retries: bool = False,
 ) -> Sequence[_Row]:
     """Return the group's main settings in words, and then by name all others that were
     set. ``with_retries`` adds those of claims and retries, even at their defaults."""
     group = as_description(described)
     in_words = _retry_settings(group) if with_retries else {}
+    if is_of_tasks and group.settings.get("mode") != b"redis":
+        in_words |= _task_retry_settings(group)
     in_words |= _scheduling_settings(group.settings)
     return [*in_words.values(), *_chosen_settings(list(described.values()), in_words)]
 
@@ -94,6 +100,17 @@ def _retry_settings(group: Description) -> dict[str, _Row]:
         "max-in-flight": ("Max in flight", _count(values, "max-in-flight")),
         "max-dead-letters": ("Max dead letters", _count(values, "max-dead-letters")),
         "dead-letters-full": ("When the DLQ is full", when_full),
+    }
+
+
+def _task_retry_settings(group: Description) -> dict[str, _Row]:
+    """Workers apply each task's own limit and backoff. A limit that an operator has set
+    on the group holds too."""
+    attempts_max = int(group.settings.get("max-attempts", 0))
+    at_most = f", but at most {attempts_max:,}" if attempts_max else ""
+    return {
+        "max-attempts": ("Max attempts", f"{_BY_TASK}{at_most}"),
+        "backoff": ("Backoff", _BY_TASK),
     }
 
 

@@ -19,6 +19,7 @@ from felixresp.tools.queries.bulk.scan_page import scan_page
 from felixresp.tools.queries.finding import AmbiguousID
 from felixresp.tools.queries.jobs import SUCCEEDED, Job
 from felixresp.tools.queries.queues import ask_each, ask_each_if_possible
+from felixresp.tools.queries.queues.groups import with_history
 from felixresp.tools.queries.queues.lookup import QueueGroup, find_group
 from felixresp.tools.queries.reports.search import JobSearch
 from felixresp.tools.queries.text_replies import as_text
@@ -26,6 +27,7 @@ from felixresp.tools.queries.text_replies import as_text
 
 class History(NamedTuple):
     queue: QueueGroup
+    is_kept: bool
     has_records: bool
     # The time of each partition's oldest record, if the user may run XRANGE.
     oldest_ms: Sequence[int]
@@ -40,9 +42,11 @@ def read_history(queue: QueueGroup) -> RoundTrips[History | None]:
     except ReplyError:
         return None
     keys = [key for key, page in pages.items() if page[1]]
-    if not keys:
-        return History(queue, False, ()) if queue.is_of_tasks else None
-    return History(queue, True, (yield from oldest_records(keys)))
+    if keys:
+        return History(queue, True, True, (yield from oldest_records(keys)))
+    if not queue.is_of_tasks:
+        return None
+    return History(queue, bool((yield from with_history(queue.keys))), False, ())
 
 
 def oldest_records(keys: Sequence[bytes]) -> RoundTrips[Sequence[int]]:

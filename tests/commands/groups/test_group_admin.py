@@ -204,6 +204,7 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
         "chosen-settings": [],
         "measured": None,
         "history-length": 0,
+        "has-history": 0,
         "key-rules": 0,
     }
     assert oldest == {

@@ -272,3 +272,15 @@ def test_another_name_or_a_group_makes_it_a_queue(driver, line):
     driver.script(f"{finish(1)}\n{line.format(HISTORY)}")
 
     assert driver.show("XOVERVIEW")[2:4] == ["streams", 2]
+
+
+def test_without_jobs_it_creates_an_empty_history(driver):
+    assert driver.show(finish(99)) == [0, None]
+    assert driver.show(f"EXISTS {HISTORY}") == 0
+
+    assert driver.show(finish()) == [0, None]
+
+    assert driver.show(f"EXISTS {HISTORY}") == 1
+    assert records(driver) == []
+    driver.script(f"{finish(1)}\n{finish()}")
+    assert recorded(driver) == [1]

@@ -15,6 +15,7 @@ from felixresp.tasks import current_job
 from felixresp.tasks.execution import Settlement
 from felixresp.tasks.execution.history import Record
 from felixresp.tasks.worker.claims.history_gaps import HistoryGaps
+from tests.support.waiting import until
 from tests.tasks.tracking.conftest import full_memory, records
 from tests.tasks.worker.test_settlements import all_settled, holding
 
@@ -154,7 +155,10 @@ def test_result_and_ack_go_without_a_refused_record(
 
     assert client.xpending("default", "workers")["pending"] == 0
     assert len(client.keys("*:result:*")) == 3
-    assert client.type("{default}:felixresp-history") != "stream"
+    if cause == "WRONGTYPE":
+        assert client.get("{default}:felixresp-history") == ""
+    else:
+        assert records(client) == []
     assert len(caplog.messages) == 2
     assert re.findall(rf"lacks (\d) .*{cause}", caplog.text) == ["2", "4"]
 
@@ -185,3 +189,12 @@ def test_more_jobs_than_one_command_takes(app, client):
     asyncio.run(main())
 
     assert len(records(client)) == count
+
+
+@pytest.mark.slow
+def test_a_worker_creates_the_history_before_any_success(client, start):
+    start(app="tests.tasks.tracking.orders:app")
+
+    until(lambda: len(client.keys("orders:*:felixresp-history")) == 4)
+
+    assert records(client) == []

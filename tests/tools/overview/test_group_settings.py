@@ -97,3 +97,16 @@ def test_a_setting_is_shown_exactly(tools, setting, on_page, explained):
 
     assert f"{on_page} " in page
     assert explained in by_explain
+
+
+@pytest.mark.parametrize(("limit", "told"), [(0, ""), (7, ", but at most 7")])
+def test_in_a_task_queue_each_task_decides_on_retries(tools, limit, told):
+    tools.ask(
+        "XGROUP CREATE s workers 0 MKSTREAM",
+        "XCFGSET s DUE-FIELD run_after UNIQUE-FIELD unique",
+        f"XGROUP CONFIG SET s workers max-attempts {limit}",
+    )
+
+    for text in shown(tools):
+        assert f"Max attempts each task decides{told} Backoff each task decides" in text
+        assert "max-attempts" not in text

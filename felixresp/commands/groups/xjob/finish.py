@@ -34,7 +34,7 @@ _TOO_MANY = b"ERR XJOB FINISH takes at most %d jobs" % FINISH_JOBS_MAX
 
 def finish(ctx: Context, args: Args) -> Reply:
     """XJOB FINISH. Reply with the number of finished jobs, and with the error if their
-    records could not be added to the history."""
+    records could not be added to the history. Without jobs, only create the history."""
     key, name, history_key = args.bytes(), args.bytes(), args.bytes()
     length_max = args.int(error=_LENGTH_NOT_POSITIVE)
     if args.remaining() % 3:
@@ -64,8 +64,9 @@ def finish(ctx: Context, args: Args) -> Reply:
         finished = finished + _discard_letters(ctx, group, ids)
 
     to_add = [record for id_ in finished if (record := records[id_])]
-    refusal = _add_records(ctx, history_key, to_add, length_max) if to_add else None
-    return [len(finished), refusal]
+    if ids and not to_add:
+        return [len(finished), None]
+    return [len(finished), _add_records(ctx, history_key, to_add, length_max)]
 
 
 def _may_finish(ctx: Context, group: Group, id_: EntryID) -> bool:
@@ -120,9 +121,9 @@ def _add_records(
 
 
 ROWS: tuple[Row, ...] = (
-    Row("XJOB|FINISH key group history:key maxlen:integer id result steps"
-        " [id result steps ...]",
-        finish, -9, "write @stream @consume",
+    Row("XJOB|FINISH key group history:key maxlen:integer"
+        " [id result steps [id result steps ...]]",
+        finish, -6, "write @stream @consume",
         key_range(2, 4, 2, "RW access update", "RW update"),
         "stream", "0.7.0", "O(log N) for each job",
         "Acknowledges succeeded jobs and records them in a history, in one commit."),

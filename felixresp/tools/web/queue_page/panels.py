@@ -46,7 +46,9 @@ async def read_panels(visit: Visit, queue: QueueView, skip: int) -> Mapping[str,
         panels["groups"] = await _unlisted_groups(visit, queue)
 
     if queue.described:
-        panels["settings"] = setting_rows(queue.described, with_retries=True)
+        panels["settings"] = setting_rows(
+            queue.described, is_of_tasks=queue.found.is_of_tasks, with_retries=True
+        )
         panels["lease_advice"] = advise_leases(stream, queue.described, queue.now)
         with suppress(ReplyError):
             panels["workers"] = await run(_workers(queue, skip, visit.name("worker")))

@@ -306,3 +306,25 @@ def test_new_dead_letters_do_not_hide_a_task_that_is_retrying(reader, redis):
 
     assert tabs(page)[1] == "dead"
     assert re.search(r"bill has been failing since [\d :-]+: OSError: down", page.text)
+
+
+@pytest.mark.usefixtures("mail")
+def test_no_success_is_told_apart_from_no_history(reader, redis):
+    def said():
+        paths = "/jobs?key=mail&state=succeeded", "/search?q=bob"
+        return " ".join(reader.get(path).text for path in paths)
+
+    add(redis, "ann")
+    assert tabs(reader.get(PAGE))[0]["succeeded"] == 0  # No worker has started yet.
+
+    redis.xtrim("mail", 0, approximate=False)
+    assert tabs(reader.get(PAGE))[0]["succeeded"] is None
+    assert "Succeeded - no history" in said()
+    assert "To keep a history" in said()
+    assert "mail no history" in said()
+
+    redis.execute_command("XJOB FINISH mail workers", HISTORY, 100)
+    assert tabs(reader.get(PAGE))[0]["succeeded"] == 0
+    assert "The history has no succeeded jobs yet." in said()
+    assert "no history" not in said()
+    assert "To keep a history" not in said()
