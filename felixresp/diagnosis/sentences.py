@@ -20,9 +20,12 @@ from felixresp.text.formatting import age, counted, number, period, rate, timest
 _TIME_UNITS = ((1, "second"), (60, "minute"), (3600, "hour"))
 
 
-def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
-    """Describe the group's state, with the figures behind it. ``reason`` is the
-    failure behind that state, already escaped, if known."""
+def sentence(
+    stream: Stream, group: Group, now: int, reason: str = "", job_reason: str = ""
+) -> str:
+    """Describe the group's state, with the figures behind it. ``reason`` is the top
+    failure behind that state, and ``job_reason`` the last one of the job that keeps
+    failing. Each is already escaped, or empty if it is unknown."""
     sentences = _FOR_ANY_GROUP if isinstance(group, UnlistedGroup) else _SENTENCES
     describe = sentences.get(group.state)
     text = describe(stream, group, now) if describe else _counts(group)
@@ -36,12 +39,12 @@ def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
         part = replace(stream, added_rate=added), as_group(list(some.values()))
         text = f"In {where}: {describe(*part, now)}"
 
-    if reason and (group.state == "dying" or not group.failing_id):
+    if reason:
         text += f" Top reason: “{reason}”."
     if group.failing_id:
-        text = f"{text} {_failing(group, now)}".lstrip()
-        if reason and group.state != "dying":
-            text += f" Its last reason: “{reason}”."
+        text = f"{text} {failing_job(group, now)}".lstrip()
+        if job_reason:
+            text += f" Its last reason: “{job_reason}”."
     return f"{text} {side_notes(stream, group)}".strip()
 
 
@@ -108,7 +111,7 @@ def _retrying(_stream: Stream, group: Group, _now: int) -> str:
     return f"{counted(group.delayed, 'job is', 'jobs are')} retrying."
 
 
-def _failing(group: Group, now: int) -> str:
+def failing_job(group: Group, now: int) -> str:
     since = timestamp(group.failing_since, now)
     job = f"Job {printable(group.failing_id)}"
     if not group.failing_deliveries:
