@@ -9,6 +9,7 @@ from contextlib import suppress
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.queue_argument import existing_queue
+from felixresp.cli.failures import warn
 from felixresp.cli.output.json_text import json_line
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.round_trips import fields_of
@@ -20,6 +21,7 @@ from felixresp.tools.queries.finding import jobs_at
 from felixresp.tools.queries.new_job import (
     add_job,
     check_fields,
+    ineffective_fields,
     new_fields,
     stream_for,
 )
@@ -78,6 +80,8 @@ def _run(server: Client, args: Namespace) -> int:
         msg = f"{printable(name)} is a Celery queue: send the task with celery call"
         raise FatalError(msg)
 
+    for sentence in ineffective_fields(fields, found, key):
+        warn(sentence)
     if not confirmed(f"Enqueue {content(fields)} in {printable(key)}?", args):
         print("Nothing was enqueued.")
         return 1

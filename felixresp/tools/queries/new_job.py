@@ -13,7 +13,7 @@ from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition
 from felixresp.client.round_trips import RoundTrips, ask
 from felixresp.engine.errors import BadDueTime
 from felixresp.engine.scheduling.admission import parse_due
-from felixresp.job_format import DUE_FIELD
+from felixresp.job_format import DUE_FIELD, UNIQUE_FIELD
 from felixresp.text.escaping import printable
 from felixresp.tools.queries.jobs import Fields
 from felixresp.tools.queries.queues.lookup import QueueGroup
@@ -101,6 +101,32 @@ def _check_priority(value: bytes) -> None:
     if not _WHOLE_NUMBER.fullmatch(value):
         msg = "priority must be a whole number"
         raise ValueError(msg)
+
+
+def ineffective_fields(fields: Fields, queue: QueueGroup, key: bytes) -> list[str]:
+    """Return a sentence for each field that will not do in the stream ``key`` what its
+    name promises. Such a field is no mistake: a worker may read it."""
+    stream = next((one for one in queue.queue.streams if one.key == key), None)
+    if stream is None:  # The partition is gone, so the job will be refused.
+        return []
+
+    given = {name for name, value in fields if value}
+    due, unique = DUE_FIELD.encode(), UNIQUE_FIELD.encode()
+    sentences = []
+    if due in given and due != stream.due_field:
+        sentences.append(
+            f"{DUE_FIELD} delays nothing, as it is not the stream's DUE-FIELD."
+        )
+    if unique in given and unique != stream.unique_field:
+        sentences.append(
+            f"{UNIQUE_FIELD} prevents no duplicate, as it is not the stream's"
+            " UNIQUE-FIELD."
+        )
+    if b"once" in given and stream.unique_field != b"once":
+        sentences.append(
+            "once prevents no duplicate here: it only names the job for searches."
+        )
+    return sentences
 
 
 def stream_for(name: bytes, keys: Sequence[bytes], fields: Fields) -> bytes:

@@ -50,6 +50,7 @@ class Question:
     has_partitions: bool = False
     duration: str | None = None  # What the input for a duration holds, if there is one.
     mistake: str = ""  # What is wrong with the input.
+    warnings: Sequence[str] = ()  # What the change will not do, despite its input.
     # Back submits the form with ``edit``, so that the page before gets its input again.
     is_editable: bool = False
 

@@ -294,3 +294,17 @@ def test_a_search_without_a_match_shows_the_stored_form(call, reader, redis, mai
         assert '"order":17' in reader.get(f"{path}order").text
     assert '"order":17' not in call("jobs list mail --text send")
     assert call("jobs list mail --text order=1 --json") == ""
+
+
+@pytest.mark.usefixtures("mail")
+def test_enqueue_names_the_fields_that_do_nothing(call, redis):
+    line = "jobs enqueue mail send --field unique=a --field once=b --field run_after=+9"
+
+    asked = call(line, typed="n\n", status=1)
+
+    assert "unique prevents no duplicate" in asked
+    assert "once prevents no duplicate" in asked
+    assert "delays nothing" not in asked
+    redis.execute_command("XCFGSET mail UNIQUE-FIELD unique")
+    told = call(f"{line} --yes")
+    assert ("unique prevents" in told, "once prevents" in told) == (False, True)

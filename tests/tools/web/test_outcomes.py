@@ -239,3 +239,26 @@ def test_the_largest_job_fits_into_its_confirmation(reader, redis):
 
 def test_a_queues_pause_names_the_queue(reader):
     assert reader.get(f"/ask?{MAIL}&do=pause").heading == "Pause mail?"
+
+
+@pytest.mark.parametrize(
+    ("settings", "named"),
+    [
+        ("DUE-FIELD run_after UNIQUE-FIELD unique", ["once"]),
+        ("DUE-FIELD at UNIQUE-FIELD once", ["run_after", "unique"]),
+        ("MAX-BACKLOG 9", ["run_after", "unique", "once"]),
+    ],
+)
+def test_the_confirmation_names_the_fields_that_do_nothing(
+    reader, redis, settings, named
+):
+    redis.xgroup_create("plain", "readers", mkstream=True)
+    redis.execute_command(f"XCFGSET plain {settings}")
+
+    def warned(fields):
+        page = ask_to_enqueue(reader, "key=plain", fields=fields)
+        assert page.heading == "Enqueue this job?"
+        return re.findall(r"(\w+) (?:delays nothing|prevents no duplicate)", page.text)
+
+    assert warned("run_after=+60000\nunique=a\nonce=b") == named
+    assert warned("to=ann\nrun_after=\nunique=\nonce=") == []

@@ -16,6 +16,7 @@ from felixresp.tools.queries.new_job import (
     Added,
     add_job,
     check_fields,
+    ineffective_fields,
     new_fields,
     stream_for,
 )
@@ -132,6 +133,7 @@ def _confirmation(
         route="enqueue",
         hidden=[*queue.values.items(), *hidden.items()],
         button="Enqueue the job",
+        warnings=ineffective_fields(fields, queue.found, key),
         is_editable=True,
     ).page(queue.now)
 
