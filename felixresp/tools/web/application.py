@@ -15,6 +15,8 @@ from felixresp.client.url import ServerUrl
 from felixresp.log import log_line
 from felixresp.tools.display.hints import hints_for
 from felixresp.tools.queries.queues.lookup import check_shards
+from felixresp.tools.web.access import ended_session
+from felixresp.tools.web.access.ended_session import AfterSignIn, SignedOutMidway
 from felixresp.tools.web.access.hiding import Hidden
 from felixresp.tools.web.access.login import Login, read_form
 from felixresp.tools.web.access.public_url import PublicURL
@@ -86,6 +88,17 @@ async def _naming_down_shards(
     return result
 
 
+async def _noting_a_sign_out(
+    apply: _PageBuilder, visit: Visit
+) -> Page | Message | Redirect:
+    """The check of the shards has just passed with the session's password. So if the
+    server rejects it now, a part of the change may have been made."""
+    try:
+        return await apply(visit)
+    except SignedOut as error:
+        raise SignedOutMidway(str(error)) from None
+
+
 _PAGES: Mapping[str, _PageBuilder] = {
     "": overview,
     "search": search,
@@ -144,7 +157,7 @@ class Application:
             address.root, server, hides_arguments=hides_arguments
         )
         name = server.user or "default"
-        self._login = Login(self._sessions, address, self._responses, name)
+        self._login = Login(self._sessions, address, self._responses, name, _PAGES)
         self._metrics = MetricsEndpoint(self._login, metrics_match)
 
     def build(self) -> web.Application:
@@ -208,7 +221,8 @@ class Application:
                 query = read_values(request.raw_path.partition("?")[2])
                 result = await _naming_down_shards(build_page, Visit(session, query))
             except SignedOut:
-                return await self._login.require_sign_in(request)
+                after = AfterSignIn(request.raw_path)
+                return await self._login.require_sign_in(request, after)
             except (Hidden, Unreachable, ReplyError, ValueError) as error:
                 return self._responses.failed(request, session, error)
             return self._responses.respond(request, session, result)
@@ -221,18 +235,21 @@ class Application:
         session = self._login.session(request)
         session.server.expire_connections()
 
-        has_token = False
+        visit = Visit(session, await read_form(request))
+        token = visit.text("token").encode()
+        has_token = compare_digest(token, session.token.encode())
         try:
-            visit = Visit(session, await read_form(request))
-            token = visit.text("token").encode()
-            has_token = compare_digest(token, session.token.encode())
             await self._sessions.admit(session)
             if not has_token:
+                if token:  # It may be of an ended session, whose user must sign in.
+                    await session.server.authenticate()
                 text = "Your session has changed. Go back and reload the page."
                 return self._message(request, 403, _UNCHANGED, text)
-            result = await act_once(visit, partial(_naming_down_shards, apply, visit))
-        except SignedOut:
-            return await self._login.require_sign_in(request)
+            change = partial(_noting_a_sign_out, apply)
+            result = await act_once(visit, partial(_naming_down_shards, change, visit))
+        except SignedOut as error:
+            after = AfterSignIn(visit.text("return_to"), ended_session.outcome(error))
+            return await self._login.require_sign_in(request, after)
         except (Hidden, Unreachable, ReplyError, ValueError) as error:
             # Only the form Enqueue has much typed input, which an outage must not lose.
             if not (has_token and apply is enqueue and isinstance(error, Unreachable)):

@@ -18,7 +18,7 @@ from felixresp.job_format import HISTORY_NAME, RECORD_VALUE_BYTES
 
 _KEY_SUFFIX: Final = f":{HISTORY_NAME}".encode()
 _COPIED_FIELDS: Final = b"task", b"args", b"kwargs", b"key", b"once"
-# The start of a child's field ``parent``: four JSON strings, its position and the count.
+# The start of a child's field ``parent``: four JSON strings and two numbers.
 _PLACE_IN_JOIN: Final = re.compile(rb'\[(?:"(?:[^"\\]|\\.)*+",){4}\d++,\d++(?=[,\]])')
 # A history of up to this length is trimmed exactly. A longer one loses only whole
 # stream nodes, since those can be removed without reading them from disk.

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from asyncio import CancelledError
 from base64 import b64decode
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from math import ceil
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlencode
 
 from aiohttp import web
 
 from felixresp.clock import SystemClock
 from felixresp.text.formatting import age
+from felixresp.tools.web.access.ended_session import NOTES, AfterSignIn
 from felixresp.tools.web.access.public_url import PublicURL
 from felixresp.tools.web.access.rate_limit import LoginRateLimiter
 from felixresp.tools.web.access.sessions import AGE_S, NoPassword, Session, Sessions
@@ -22,13 +23,22 @@ from felixresp.tools.web.visit import Message, Page, read_values
 
 _WRONG_PASSWORD = "Wrong user name or password."
 _UNREACHABLE = "The server is unreachable."
+_AFTER_SIGN_IN = "next", "outcome"  # The parameters with the parts of AfterSignIn.
+_URL_BYTES_MAX = 8000  # aiohttp and nginx refuse a request line of over 8 KiB.
 
 
 class Login:
     def __init__(
-        self, sessions: Sessions, address: PublicURL, responses: Responses, user: str
+        self,
+        sessions: Sessions,
+        address: PublicURL,
+        responses: Responses,
+        user: str,
+        routes: Collection[str],
     ) -> None:
-        """``user`` is the name that the sign-in form starts with."""
+        """``user`` is the name that the sign-in form starts with. ``routes`` are the
+        pages to which a sign-in may lead."""
+        self._paths = {f"{address.root}/{route}" for route in routes}
         self._sessions = sessions
         self._address = address
         self._responses = responses
@@ -39,7 +49,9 @@ class Login:
     def session(self, request: web.Request) -> Session:
         return self._sessions.find(request.cookies.get(_cookie_name(request), ""))
 
-    async def require_sign_in(self, request: web.Request) -> web.Response:
+    async def require_sign_in(
+        self, request: web.Request, after: AfterSignIn
+    ) -> web.Response:
         """End the session and redirect to the sign-in form: the server requires a
         password, or no longer accepts the session's."""
         self.session(request).cache.clear()
@@ -50,43 +62,51 @@ class Login:
             session = self.session(request)
             message = Message(200, "One moment", reload_s=0)
             return self._responses.show_message(request, session, message)
-        next_url = request.raw_path if request.method == "GET" else ""
-        location = f"{self._address.root}/sign-in?{urlencode({'next': next_url})}"
+
+        location = self._sign_in_url(after)
+        if len(location) > _URL_BYTES_MAX:
+            location = self._sign_in_url(after._replace(url=""))
         return web.Response(status=303, headers={"Location": location})
 
     async def show_form(self, request: web.Request) -> web.Response:
         advice = await self._sessions.missing_password_advice()
-        return self._form(request, request.query.get("next", ""), error=advice)
+        after = AfterSignIn(*(request.query.get(name, "") for name in _AFTER_SIGN_IN))
+        return self._form(request, after, error=advice)
 
     async def sign_in(self, request: web.Request) -> web.Response:
         form = await read_form(request)
-        user, password, next_url = (
-            form.get(name, [""])[-1] for name in ("user", "password", "next")
+        user, password, next_url, outcome = (
+            form.get(name, [""])[-1] for name in ("user", "password", *_AFTER_SIGN_IN)
         )
+        after = AfterSignIn(next_url, outcome)
         if not user:  # An empty name would connect unauthenticated.
-            return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
+            return self._form(request, after, user, _WRONG_PASSWORD, 403)
 
         source = self._client_address(request)
         if wait_s := ceil(self._rate_limiter.wait_s(source)):
             error = f"Too many wrong passwords. Try again in {age(wait_s * 1000)}."
-            return self._form(request, next_url, user, error, 429)
+            return self._form(request, after, user, error, 429)
 
         refund = self._rate_limiter.begin(source)
         try:
             secret = await self._sessions.start(user, password)
         except NoPassword as failure:
             refund()
-            return self._form(request, next_url, user, str(failure), 403)
+            return self._form(request, after, user, str(failure), 403)
         except SignedOut:
-            return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
+            return self._form(request, after, user, _WRONG_PASSWORD, 403)
         except Unreachable as failure:
             refund()
             error = str(failure) if isinstance(failure, Denied) else _UNREACHABLE
-            return self._form(request, next_url, user, error, 503)
+            return self._form(request, after, user, error, 503)
         refund()
 
         await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
-        return self._redirect_with_cookie(request, secret, self._local_url(next_url))
+        location = self._local_url(next_url)
+        if note := NOTES.get(outcome):
+            session = self._sessions.find(secret)
+            location = self._responses.with_note(session, location, note)
+        return self._redirect_with_cookie(request, secret, location)
 
     async def sign_out(self, request: web.Request) -> web.Response:
         await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
@@ -154,23 +174,28 @@ class Login:
     def _local_url(self, next_url: str) -> str:
         """Return the URL if it is a dashboard page, else the home page, to prevent open
         redirects."""
-        home = f"{self._address.root}/"
-        try:
-            has_host = bool(urlsplit(next_url).netloc)
-        except ValueError:
-            return home
-        is_ours = not has_host and next_url.startswith(home) and next_url.isprintable()
-        return next_url if is_ours and "\\" not in next_url else home
+        is_ours = next_url.partition("?")[0] in self._paths and next_url.isprintable()
+        return next_url if is_ours else f"{self._address.root}/"
+
+    def _sign_in_url(self, after: AfterSignIn) -> str:
+        pairs = zip(_AFTER_SIGN_IN, after, strict=True)
+        query = urlencode({name: value for name, value in pairs if value})
+        return f"{self._address.root}/sign-in?{query}"
 
     def _form(
         self,
         request: web.Request,
-        next_url: str,
+        after: AfterSignIn,
         user: str = "",
         error: str = "",
         status: int = 200,
     ) -> web.Response:
-        context = {"next_url": next_url, "name": user or self._user, "error": error}
+        context = {
+            "after": after,
+            "note": NOTES.get(after.outcome),
+            "name": user or self._user,
+            "error": error,
+        }
         page = Page("sign_in.html", context, self._clock.wall_ms(), status)
         return self._responses.show(request, self.session(request), page)
 

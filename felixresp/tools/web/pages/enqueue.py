@@ -154,7 +154,7 @@ def _form(
         "key": visit.name("key"),
         "name": visit.name("group") if "group" in visit.values else None,
         "typed": {name: text.decode(errors="replace") for name, text in typed.items()},
-        "note": note,
+        **({"note": note} if note else {}),  # Otherwise the URL may name a note.
     }
     return Page("jobs/enqueue.html", context, SystemClock().wall_ms(), status)
 
