@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 from redis import Redis
@@ -10,6 +11,8 @@ from selenium.webdriver import Chrome, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.wait import WebDriverWait
 
+from felixresp.tasks import App, current_job
+from felixresp.tasks.testing import InlineWorker
 from tests.support.server_process import HOST, ServerProcess
 from tests.tools.jobs.joins import suspended_parent
 from tests.tools.web.chromium import (
@@ -354,3 +357,91 @@ def test_enqueue_keeps_its_input_through_back_and_a_refusal(
     until(browser, "Nothing was enqueued.")
     assert inputs() == typed
     assert all("409" in line for line in complaints(browser))
+
+
+def test_a_succeeded_workflow_and_its_children_lead_to_each_other(
+    browser: Chrome, address: str, server: ServerProcess
+) -> None:
+    with closing(App(server.url)) as app:
+        for queue in "orders", "shipping":
+            app.configure_queue(queue, history=10)
+
+        @app.task(name="book", queue="shipping")
+        def book(parcel: int) -> str:
+            return f"booked {parcel}"
+
+        @app.task(name="fulfil", queue="orders")
+        def fulfil(parcels: int) -> str:
+            current_job().gather("ship", [book.prepare(n) for n in range(parcels)])
+            return f"shipped {parcels}"
+
+        fulfil.using(once="order-17").enqueue(2)
+        fulfil.enqueue(3)
+        InlineWorker(app).run_until_empty()
+
+    browser.get(f"{address}/search?q=order-17")
+    follow(browser, "fulfil", "A record keeps the names of its steps")
+    follow(browser, "Search for its children", "2 children")
+    show_as(browser, PHONE)
+    assert browser.execute_script(_CLIPPED) == []
+    follow(browser, "book", "It is child 1 of 2 in the step “ship”")
+    follow(browser, "Show its parent", "shipped 2")
+
+
+def follow(browser: Chrome, label: str, words: str) -> None:
+    browser.find_element(By.LINK_TEXT, label).click()
+    until(browser, words)
+
+
+def test_a_failing_job_has_its_own_error_and_button(
+    browser: Chrome, address: str, redis: Redis
+) -> None:
+    bury(redis, "payments", "workers", ["Declined: no funds"])
+    id_ = redis.xadd("payments", {"order": "order-17"}).decode()
+    redis.execute_command("XGROUP CONFIG SET payments workers backoff none")
+    for delay_ms in 0, 3_600_000:
+        redis.execute_command("XPOLL payments workers w1")
+        failure = "IDS", 1, id_, "DELAY", delay_ms, "REASON", "OSError: bad gateway"
+        redis.execute_command("XNACK payments workers FAIL", *failure)
+    browser.get(address)
+
+    said = "return each('.finding div p').map(line => line.innerText)"
+    of_letters, dead_error, of_job, job_error, *_ = browser.execute_script(said)
+
+    assert of_letters == "1 dead letter in the last hour."
+    assert of_job.startswith(f"Job {id_} has been failing")
+    assert (dead_error, job_error) == ("Declined: no funds", "OSError: bad gateway")
+    follow(browser, "Retrying jobs", "order-17")
+    browser.back()
+    follow(browser, "Dead letters", "By reason")
+
+
+def test_a_form_of_an_ended_session_returns_to_its_page(
+    browser: Chrome, address: str, redis: Redis
+) -> None:
+    def sign_in(words: str) -> None:
+        browser.find_element(By.NAME, "password").send_keys("pw", Keys.ENTER)
+        until(browser, words)
+
+    def is_paused() -> bool:
+        reply = redis.execute_command("XGROUP DESCRIBE mail workers")
+        return bool(reply[b"paused"])
+
+    redis.xgroup_create("mail", "workers", mkstream=True)
+    redis.execute_command("ACL SETUSER default resetpass >pw")
+    question = f"{address}/ask?do=pause&key=mail&group=workers"
+    browser.get(question)
+    sign_in("Equivalent command")
+    browser.delete_all_cookies()  # The cookie expires with its session.
+
+    browser.find_element(By.CSS_SELECTOR, "button.main").click()
+    until(browser, "Nothing was changed. Your session had ended")
+    sign_in("Equivalent command")
+
+    until(browser, "Nothing was changed. Your session had ended")
+    assert browser.current_url.startswith(question)
+    assert not is_paused()
+    browser.find_element(By.CSS_SELECTOR, "button.main").click()
+    until(browser, "Resume")
+    assert is_paused()
+    browser.delete_all_cookies()
