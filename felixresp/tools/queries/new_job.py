@@ -115,16 +115,16 @@ def ineffective_fields(fields: Fields, queue: QueueGroup, key: bytes) -> list[st
     sentences = []
     if due in given and due != stream.due_field:
         sentences.append(
-            f"{DUE_FIELD} delays nothing, as it is not the stream's DUE-FIELD."
+            f"The field {DUE_FIELD} delays nothing: it is not the stream's DUE-FIELD."
         )
     if unique in given and unique != stream.unique_field:
         sentences.append(
-            f"{UNIQUE_FIELD} prevents no duplicate, as it is not the stream's"
+            f"The field {UNIQUE_FIELD} prevents no duplicate: it is not the stream's"
             " UNIQUE-FIELD."
         )
     if b"once" in given and stream.unique_field != b"once":
         sentences.append(
-            "once prevents no duplicate here: it only names the job for searches."
+            "The field once prevents no duplicate: it only names the job for searches."
         )
     return sentences
 
