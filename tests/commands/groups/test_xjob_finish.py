@@ -274,13 +274,13 @@ def test_another_name_or_a_group_makes_it_a_queue(driver, line):
     assert driver.show("XOVERVIEW")[2:4] == ["streams", 2]
 
 
-def test_without_jobs_it_creates_an_empty_history(driver):
+def test_the_id_zero_creates_an_empty_history(driver):
     assert driver.show(finish(99)) == [0, None]
     assert driver.show(f"EXISTS {HISTORY}") == 0
 
-    assert driver.show(finish()) == [0, None]
+    assert driver.show(finish(0)) == [0, None]
 
     assert driver.show(f"EXISTS {HISTORY}") == 1
     assert records(driver) == []
-    driver.script(f"{finish(1)}\n{finish()}")
-    assert recorded(driver) == [1]
+    driver.script(f"{finish(1, 2)}\n{finish(0, maxlen=1)}")
+    assert recorded(driver) == [1, 2]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 from felixresp.commands.args import Args
@@ -22,6 +23,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import acked, would_ack
 from felixresp.engine.groups.stats.job_history import record_of, trim_history
 from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import PLAIN
 from felixresp.job_format import FINISH_JOBS_MAX, HISTORY_NAME, side_key_bytes
 from felixresp.protocol.reply import Reply
@@ -34,7 +36,7 @@ _TOO_MANY = b"ERR XJOB FINISH takes at most %d jobs" % FINISH_JOBS_MAX
 
 def finish(ctx: Context, args: Args) -> Reply:
     """XJOB FINISH. Reply with the number of finished jobs, and with the error if their
-    records could not be added to the history. Without jobs, only create the history."""
+    records could not be added to the history."""
     key, name, history_key = args.bytes(), args.bytes(), args.bytes()
     length_max = args.int(error=_LENGTH_NOT_POSITIVE)
     if args.remaining() % 3:
@@ -64,9 +66,14 @@ def finish(ctx: Context, args: Args) -> Reply:
         finished = finished + _discard_letters(ctx, group, ids)
 
     to_add = [record for id_ in finished if (record := records[id_])]
-    if ids and not to_add:
-        return [len(finished), None]
-    return [len(finished), _add_records(ctx, history_key, to_add, length_max)]
+    refusal = None
+    if to_add:
+        refusal = _add_records(ctx, history_key, to_add, length_max)
+    elif ids == [0]:
+        # No entry has the ID 0-0. A worker sends it only to create the history.
+        with suppress(CommandError, WrongType):
+            _writable_history(ctx, history_key)
+    return [len(finished), refusal]
 
 
 def _may_finish(ctx: Context, group: Group, id_: EntryID) -> bool:
@@ -93,20 +100,14 @@ def _add_records(
 ) -> bytes | None:
     """Append the records to the history, and trim it. An error is returned, not raised,
     because the jobs are already acknowledged."""
-    keyspace, db = ctx.keyspace, ctx.client.db
     try:
-        history = keyspace.stream(db, key)
+        history = ctx.keyspace.stream(ctx.client.db, key)
     except WrongType:
         return WRONG_TYPE
 
     refusal = None
     try:
-        check_without_reserve(ctx)
-        if history is None:
-            history = keyspace.create_stream(db, key)
-            # Do not inherit the server's stream-retention: under ACKED or QUEUE, XTRIM
-            # erases nothing from a stream without groups.
-            history.configure(PLAIN)
+        history = _writable_history(ctx, key)
         for record in records:
             ctx.at_once(partial(history.append_next, ctx.wall_ms, record))
     except CommandError as error:
@@ -120,10 +121,23 @@ def _add_records(
     return refusal
 
 
+def _writable_history(ctx: Context, key: bytes) -> Stream:
+    """Return the history, and create it if it is missing. Raises WrongType, or
+    CommandError if the server is full."""
+    check_without_reserve(ctx)
+    history = ctx.keyspace.stream(ctx.client.db, key)
+    if history is None:
+        history = ctx.keyspace.create_stream(ctx.client.db, key)
+        # Do not inherit the server's stream-retention: under ACKED or QUEUE, XTRIM
+        # erases nothing from a stream without groups.
+        history.configure(PLAIN)
+    return history
+
+
 ROWS: tuple[Row, ...] = (
-    Row("XJOB|FINISH key group history:key maxlen:integer"
-        " [id result steps [id result steps ...]]",
-        finish, -6, "write @stream @consume",
+    Row("XJOB|FINISH key group history:key maxlen:integer id result steps"
+        " [id result steps ...]",
+        finish, -9, "write @stream @consume",
         key_range(2, 4, 2, "RW access update", "RW update"),
         "stream", "0.7.0", "O(log N) for each job",
         "Acknowledges succeeded jobs and records them in a history, in one commit."),

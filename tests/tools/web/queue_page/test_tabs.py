@@ -323,7 +323,7 @@ def test_no_success_is_told_apart_from_no_history(reader, redis):
     assert "To keep a history" in said()
     assert "mail no history" in said()
 
-    redis.execute_command("XJOB FINISH mail workers", HISTORY, 100)
+    redis.execute_command("XJOB FINISH mail workers", HISTORY, 100, "0-0", "", "")
     assert tabs(reader.get(PAGE))[0]["succeeded"] == 0
     assert "The history has no succeeded jobs yet." in said()
     assert "no history" not in said()
