@@ -29,9 +29,8 @@ class SignedOutMidway(SignedOut):
 
 
 class AfterSignIn(NamedTuple):
-    url: (
-        str  # The page to return to. It comes from the browser, and is not checked yet.
-    )
+    # The page to return to. It comes from the browser, and is not checked yet.
+    url: str
     outcome: str = ""  # A key of NOTES, if a form has led to the sign-in.
 
 
