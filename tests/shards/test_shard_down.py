@@ -87,6 +87,7 @@ PAGES = {
     "keys": (_GROUP, ""),
     "key": (f"{_GROUP}&do=pause&job_key=c7", "key"),
     "entry": (f"{_GROUP}&id=1-0", ""),
+    "children": ("key={q}&id=1-0", ""),
     "cron-run": ("key={q}&name=yearly", "cron-run"),
     "ask": (f"{_GROUP}&do=discard&id=2-0", "do"),
     "job": (f"{_GROUP}&do=cancel&id=5-0", "job"),
