@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 
 from felixresp.commands.error_texts import escaped
 from felixresp.server.failover.stored_rows import replace_users, user_lines
 from felixresp.storage.base import Store
 from felixresp.storage.checkpoint.backup_file import BackupFile
+
+_LISTED_USERS_MAX = 200
 
 
 class RestoredUsers:
@@ -51,10 +53,12 @@ class RestoredUsers:
         }
         return [
             *(f"{title}: {_listed(names)}" for title, names in parts.items() if names),
-            "start with the same flags and ACL file, and repeat any revocation that was"
-            " made after the backup",
+            "start with the flags and ACL file as they were at the backup, and repeat"
+            " any revocation that was made after the backup",
         ]
 
 
-def _listed(names: Iterable[bytes]) -> str:
-    return escaped(b", ".join(sorted(names))).decode()
+def _listed(names: Collection[bytes]) -> str:
+    listed = escaped(b", ".join(sorted(names)[:_LISTED_USERS_MAX])).decode()
+    more = len(names) - _LISTED_USERS_MAX
+    return f"{listed}, and {more} more" if more > 0 else listed

@@ -59,7 +59,7 @@ class StoredUsers:
             self.rows = {}
         except OSError as error:
             raise unusable(self._path.parent, error) from None
-        except ValueError, LookupError, TypeError, AttributeError:
+        except ValueError, LookupError, TypeError, AttributeError, RecursionError:
             raise DamagedUsers(self._path) from None
 
     def add_checksum(self) -> None:

@@ -245,6 +245,22 @@ def test_a_flag_that_is_emptied_removes_no_stored_password(directory):
     directory.expect(AFTER_REVOKING)
 
 
+@pytest.mark.parametrize("save", ["PING", "ACL SAVE"])
+def test_a_start_without_the_flags_undoes_no_revocation(deployment, save):
+    deployment.start()
+    deployment.run("old", "ACL SETUSER worker resetpass >saved", save, *REVOKE)
+    deployment.expect(AFTER_REVOKING)
+    settings = deployment.settings.read_text()
+
+    deployment.settings.write_text("")
+    deployment.restart("")
+    deployment.expect(["default new"])
+
+    deployment.settings.write_text(settings)
+    deployment.restart()
+    deployment.expect(AFTER_REVOKING)
+
+
 def test_a_flag_that_has_caught_up_does_not_undo_the_next_change(directory):
     directory.start()
     directory.run("old", *REVOKE, "ACL SETUSER default -del")
