@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from functools import lru_cache, partial
+from functools import lru_cache
 
 from felixresp.system.gil import in_slices
 
@@ -28,7 +28,7 @@ Match = Callable[[bytes], object]
 def matcher(pattern: bytes) -> Match:
     """Return a function like ``matches``, several times faster on many strings."""
     if len(pattern) > _COMPILED_BYTES_MAX:
-        return partial(matches, pattern)
+        return _LazyGlob(pattern).matches
     return _cached(pattern)
 
 
@@ -88,6 +88,23 @@ class Glob:
         return True
 
 
+class _LazyGlob:
+    """A pattern that is compiled once a text has made that worth its time."""
+
+    __slots__ = ("_compiled", "_pattern")
+
+    def __init__(self, pattern: bytes) -> None:
+        self._pattern = pattern
+        self._compiled: Glob | None = None
+
+    def matches(self, text: bytes) -> bool:
+        if self._compiled is None:
+            if (is_match := _interpret(self._pattern, text)) is not None:
+                return is_match
+            self._compiled = Glob(self._pattern)
+        return self._compiled.matches(text)
+
+
 @lru_cache
 def _cached(pattern: bytes) -> Match:
     return Glob(pattern).matches
@@ -132,13 +149,18 @@ def _class_expression(ranges: Sequence[tuple[int, int]], *, negated: bool) -> by
 
 
 def matches(pattern: bytes, text: bytes) -> bool:
+    is_match = _interpret(pattern, text)
+    return Glob(pattern).matches(text) if is_match is None else is_match
+
+
+def _interpret(pattern: bytes, text: bytes) -> bool | None:
+    """Match without compiling. Return None once backtracking, which reads the pattern
+    again, has cost as much as compiling would."""
     if not text:
         return pattern in (b"", b"*")  # As in Redis, ** does not match an empty text.
 
     pos, at = 0, 0
     star, star_at = -1, 0  # Where to backtrack to after a mismatch.
-    # Backtracking reads the pattern again. Once that has cost as much as compiling
-    # would, the compiled pattern takes over.
     bytes_left = _COMPILING_READS * len(pattern) + _COMPILING_BYTES
     while at < len(text):
         if pos < len(pattern) and pattern[pos] == 0x2A:
@@ -152,7 +174,7 @@ def matches(pattern: bytes, text: bytes) -> bool:
         elif star >= 0:
             bytes_left -= -after - star
             if bytes_left < 0:
-                return Glob(pattern).matches(text)
+                return None
             star_at += 1
             pos, at = star + 1, star_at
         else:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+from unittest.mock import patch
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from felixresp.commands.glob import Glob, matcher, matches, only_match
+from felixresp.commands.glob import Glob, matcher, matches, matching, only_match
 
 
 @pytest.mark.parametrize(
@@ -124,3 +127,12 @@ def test_a_match_that_backtracks_for_long_has_the_same_result(run: bytes) -> Non
 
     assert matches(pattern, b"x%bb-y" % (b"a" * 5000))
     assert not matches(pattern, b"x%b-y" % (b"a" * 5000))
+
+
+def test_a_long_pattern_is_compiled_once_for_many_keys() -> None:
+    keys = [b"a" * 300 + end for end in (b"b", b"c") * 5]
+
+    with patch("felixresp.commands.glob.re.compile", wraps=re.compile) as compile_:
+        found = matching(b"*%b?b" % (b"a" * 80), keys)
+
+    assert (found, compile_.call_count) == (keys[::2], 1)
