@@ -119,6 +119,18 @@ def test_the_command_line_leads_both_ways(redis, call):
     assert "5-0" in json.dumps(as_json["steps"]["parent"])
 
 
+@pytest.mark.usefixtures("order")
+@pytest.mark.parametrize(
+    ("text", "count"), [("ordér", 1), ("ordé", 0), ("4", 0), ("1799", 0)]
+)
+def test_a_search_matches_no_part_of_a_parent(redis, text, count):
+    create(redis, "mail")
+    succeed(redis, "mail", "7-0", **child(0, entry="1799000000000-0"))
+
+    scan = "XJOB", "SCAN", "mail", "workers", "SUCCEEDED", 0, "TEXT", text
+    assert len(redis.execute_command(*scan)[1]) == count
+
+
 @pytest.mark.parametrize(
     ("field", "kept"),
     [

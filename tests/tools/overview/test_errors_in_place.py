@@ -65,3 +65,16 @@ def test_a_job_whose_error_may_not_be_read_gets_no_other(tools):
     assert in_order(overview.text, DEAD, f"Job {id_} has been failing since")
     assert RETRIED not in overview.text
     assert tools.page(overview.links["Retrying jobs: s"]).entries == [id_]
+
+
+def test_a_job_whose_task_tells_its_error_has_a_button_too(tools):
+    stage = with_a_dead_letter(tools)
+    tools.ask("XGROUP CONFIG SET s g failing-ms 1 max-attempts 0", "XADD s * task send")
+    for delay_ms in (0, 0, 0, 0, 0, HOUR_MS):
+        id_ = stage.nack("FAIL", f"DELAY {delay_ms} REASON '{RETRIED}'")
+
+    overview = tools.page("/")
+
+    assert in_order(overview.text, DEAD, "send has been failing since", RETRIED)
+    assert f"Job {id_}" not in overview.text
+    assert tools.page(overview.links["Retrying jobs: s"]).entries == [id_]

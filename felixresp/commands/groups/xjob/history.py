@@ -23,8 +23,8 @@ SUCCEEDED = b"succeeded"
 _KEY_FIELDS = b"task", b"args", b"kwargs", b"key", b"once", b"id"
 # The fields that TEXT searches. Times and counts are left out, because they would match
 # most short numbers.
-_SEARCHED = *_KEY_FIELDS, b"result", b"steps", b"parent"
-_SHOWN = *_SEARCHED, b"delivered", b"redriven", b"cut"
+_SEARCHED = *_KEY_FIELDS, b"result", b"steps"
+_SHOWN = *_SEARCHED, b"parent", b"delivered", b"redriven", b"cut"
 _KEY_NOT_KEPT = b"ERR A history does not keep this group's key-field: search by text"
 
 
@@ -65,7 +65,15 @@ class ScanHistory(Scan):
         if self._is_id:
             return True
         self.work += len(_SEARCHED) * len(record)
-        return any(self._has_text(value_of(record, name)) for name in _SEARCHED)
+        values = (value_of(record, name) for name in _SEARCHED)
+        return any(map(self._has_text, values)) or self._names_parent(record)
+
+    def _names_parent(self, record: bytes) -> bool:
+        """Whether the text is the start of the field ``parent``, or a whole string in
+        it, such as the job ID. A part of its times and counts does not match."""
+        parent = value_of(record, b"parent")
+        strings = (b',"%b",' % form for form in (self._text, self._escaped) if form)
+        return parent.startswith(self._text) or any(one in parent for one in strings)
 
     def _has_key(self, entry: bytes, key: bytes) -> bool:
         # A record keeps only the start of a long value, and names that field in "cut".
