@@ -24,14 +24,14 @@ class RestoredUsers:
             for name, line in user_lines(rows).items()
         }
         # A store without keys can have stored users, for example after a FLUSHALL.
-        self._of_target: set[bytes] = set()
+        self._target_users: set[bytes] = set()
 
     def write(self, store: Store, shard_id: int = 0) -> None:
         """Give the store a shard's users. A backup without any leaves the store's own,
         because it may be of a release that saved none."""
         new = self._rows[shard_id]
         old = replace_users(store, new) if any(self._rows) else store.load_settings()
-        self._of_target |= {
+        self._target_users |= {
             name for name, _ in user_lines(old).items() - user_lines(new).items()
         }
 
@@ -41,15 +41,15 @@ class RestoredUsers:
                 "the backup has no stored users; if users or passwords were changed at"
                 " run time, repeat that"
             ]
-            if self._of_target:
-                lines.append(f"the target keeps its own: {_listed(self._of_target)}")
+            if self._target_users:
+                lines.append(f"the target keeps its own: {_listed(self._target_users)}")
             return lines
 
         changed = {name for name, line in self._lines.items() if line}
         parts = {
             "users brought back as they were at the backup": changed,
             "users that stay deleted": self._lines.keys() - changed,
-            "users whose changes in the target were dropped": self._of_target,
+            "users whose changes in the target were dropped": self._target_users,
         }
         return [
             *(f"{title}: {_listed(names)}" for title, names in parts.items() if names),

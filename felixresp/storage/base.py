@@ -223,7 +223,8 @@ class Store(Protocol):
 
     @property
     def stored_settings(self) -> Mapping[bytes, SharedSettings]:
-        """What was loaded, with the changes saved since. This reads nothing."""
+        """The loaded rows, with the changes that were saved since. They come from
+        memory, not from the disk or the database."""
         ...
 
     def begin(self, batch: Batch) -> bool:

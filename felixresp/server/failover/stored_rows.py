@@ -11,6 +11,7 @@ from typing import Final
 
 from felixresp.server.failover.saved_values import SavedValues
 from felixresp.storage.base import SharedSettings, Store
+from felixresp.storage.checkpoint.backup_file import UserRows
 
 USER: Final = b"user "  # The prefix of a user's row; no setting's name starts with it.
 # Only shards store this row. It has the version of the users, by which they keep them
@@ -26,10 +27,7 @@ CLEAR_PASSWORD: Final = b"requirepass"
 OVERRIDDEN_PASSWORD: Final = b"overridden requirepass"
 
 
-Rows = Mapping[bytes, SharedSettings]
-
-
-def rows_for_backup(store: Store) -> Rows:
+def rows_for_backup(store: Store) -> UserRows:
     """Return a copy of a running server's rows about users."""
     users = _about_users(store.stored_settings)
     # The saved values matter only beside the rows that they describe.
@@ -47,7 +45,7 @@ def copy_users(source: Store, target: Store) -> set[bytes]:
     return rows.keys() - users.keys() - {CLEAR_PASSWORD}
 
 
-def replace_users(store: Store, new: Rows) -> Rows:
+def replace_users(store: Store, new: UserRows) -> Mapping[bytes, SharedSettings]:
     """Replace all rows about users by ``new``, and return the rows that the store had.
     Raises StoreError."""
     rows = store.load_settings()
@@ -67,7 +65,7 @@ def replace_users(store: Store, new: Rows) -> Rows:
     return rows
 
 
-def user_lines(rows: Rows) -> dict[bytes, bytes]:
+def user_lines(rows: Mapping[bytes, SharedSettings]) -> dict[bytes, bytes]:
     """Return each changed user's ACL line, by its name. That of a deleted user is
     empty."""
     return {
@@ -77,7 +75,7 @@ def user_lines(rows: Rows) -> dict[bytes, bytes]:
     }
 
 
-def _about_users(rows: Rows) -> Rows:
+def _about_users(rows: Mapping[bytes, SharedSettings]) -> UserRows:
     return {
         name: row
         for name, row in rows.items()

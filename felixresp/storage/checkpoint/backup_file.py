@@ -35,8 +35,8 @@ from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
 
 VERSION = 3
-# A file has the lowest version that can hold it, so more releases can read it. Version
-# 1 has fewer tables still.
+# A backup without users keeps version 2, so that the last release's tools can read it.
+# Version 1 has fewer tables.
 _VERSION_WITHOUT_USERS = 2
 _USERS_TABLE = "users"  # A checkpoint has no such table.
 _MAGIC = b"felixbak"

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from felixresp.storage.base import Unfinished
-from felixresp.storage.local.damage.file_errors import unusable
+from felixresp.storage.local.damage.file_errors import using
 from felixresp.system.files import fsync, sync_directory
 from felixresp.system.private_files import open_private
 
@@ -55,8 +55,6 @@ class MarkerFile:
 
     @contextmanager
     def _changing(self) -> Iterator[None]:
-        try:
+        with using(self._directory):
             yield
             sync_directory(self._directory)
-        except OSError as error:
-            raise unusable(self._directory, error) from None

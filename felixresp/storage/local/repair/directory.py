@@ -39,7 +39,7 @@ class Repair:
         # These files stay as they are. Dropping one would undo revocations, so the
         # operator must decide that.
         self.damaged_users = [
-            damage for each in folders if (damage := _check_users(each.folder))
+            damage for each in folders if (damage := _find_damaged_users(each.folder))
         ]
 
     @property
@@ -70,7 +70,7 @@ class Repair:
         return kept
 
 
-def _check_users(folder: Path) -> DamagedUsers | None:
+def _find_damaged_users(folder: Path) -> DamagedUsers | None:
     try:
         StoredUsers(folder).load()
     except DamagedUsers as damage:

@@ -79,7 +79,8 @@ def has_map(directory: Path) -> bool:
     try:
         return exists(directory / MAP_FILE, follow_symlinks=False)
     except OSError as error:
-        error.filename = None  # Name the directory, since most have no map.
+        # Name the directory and not the map, which only a store with shards has.
+        error.filename = None
         raise unusable(directory, error) from None
 
 
