@@ -99,7 +99,7 @@ def dead_letter_new(
     group: Group, ids: Sequence[EntryID], reason: bytes, now_ms: int
 ) -> None:
     """Dead-letter the entries that were just appended."""
-    make_pending(group, ids)
+    make_pending(group, ids, now_ms)
     dead_letter(group, ids, now_ms, reason)
 
     # Finished entries above the head slow down polls. So if there is no other entry

@@ -13,7 +13,7 @@ from heapq import heappop, heappush
 from typing import Final
 
 from felixresp.config import SETTINGS
-from felixresp.engine.changes import Claimed, Due, Extended, HandedBack, Lapsed
+from felixresp.engine.changes import Claimed, Due, Extended, HandedBack, Lapsed, Tally
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.applying import apply_extended
 from felixresp.engine.groups.claims import (
@@ -384,21 +384,30 @@ def undo_delivery(handout: HandOut, now_ms: int) -> None:
     The delivery counts neither as an attempt nor against a rate limit. In mode redis
     the entries stay with their consumer, as in Redis.
     """
-    group, member = handout.group, handout.member
+    group = handout.group
     ids = still_claimed(group, handout)
-    if not ids or member is None or not group.mode.leases:
+    if not ids or handout.member is None or not group.mode.leases:
         return
 
     tallies = {id_: group.tally(id_).undone() for id_ in ids}
-    times = handout.idle_since_ms, handout.began_ms, handout.deadline_ms
     if group.limits is not None:
         group.limits.refund(ids)
+    end_without_history(handout, tallies, now_ms)
+    if group.limits is not None:
+        group.limits.return_turns(ids)
+
+
+def end_without_history(
+    handout: HandOut, tallies: dict[EntryID, Tally], now_ms: int
+) -> None:
+    """End the hand-out's claims on these entries, and give them these counts."""
+    group, member = handout.group, handout.member
+    assert member is not None
+    times = handout.idle_since_ms, handout.began_ms, handout.deadline_ms
 
     # The first change stores the lower counts, and the second ends the claim.
     group.record(Claimed(group, member, tallies, *times))
-    group.record(Lapsed(group, tuple(ids), now_ms, b""))
-    if group.limits is not None:
-        group.limits.return_turns(ids)
+    group.record(Lapsed(group, tuple(tallies), now_ms, b""))
 
 
 # --- backoff

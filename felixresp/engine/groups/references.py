@@ -61,6 +61,7 @@ def delete_undelivered(
         or id_ in letters
         or (stream.contains(id_) and not group.is_new(id_))
     }
+    delivered -= {id_ for id_ in delivered if group.is_unstarted(id_)}
     codes = iter(delete(stream, [id_ for id_ in ids if id_ not in delivered], policy))
     return [KEPT if id_ in delivered else next(codes) for id_ in ids]
 

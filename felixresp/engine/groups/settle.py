@@ -20,6 +20,7 @@ from felixresp.engine.groups.claims import extend_to, force, is_out_of_attempts
 from felixresp.engine.groups.consumers.handouts import (
     NOT_DISCONNECTED,
     SUSPEND,
+    HandOut,
     Member,
     brief_reason,
     is_own_wait,
@@ -34,9 +35,9 @@ from felixresp.engine.groups.dlq.dead_letters import (
     finish_deleted_and_dead,
     letters_for,
 )
-from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.group import UNDELIVERED, Group
 from felixresp.engine.groups.lanes.passed_over import Bits
-from felixresp.engine.groups.lapses import backoff_until, expire
+from felixresp.engine.groups.lapses import backoff_until, end_without_history, expire
 from felixresp.engine.groups.stats.duplicates import note_late_acks
 from felixresp.engine.groups.stats.task_runs import note_done, note_runs
 from felixresp.engine.groups.timeouts import has_expired
@@ -66,6 +67,7 @@ class Nack:
     holder: Member | None = None
     by_holder: bool = False
     suspend: bool = False  # Only with SILENT and a delay.
+    unstarted: bool = False  # Only with SILENT, and no other option than CONSUMER.
 
 
 def ack(group: Group, ids: list[EntryID]) -> int:
@@ -73,7 +75,7 @@ def ack(group: Group, ids: list[EntryID]) -> int:
     return len(acked(group, ids))
 
 
-def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
+def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:  # noqa: PLR0912 - a fast path
     """Acknowledge entries, and return those that were finished.
 
     A plain ID is accepted from any consumer, even after the claim expired. A late ack
@@ -82,6 +84,8 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
     pending = group.pending
     late: list[EntryID] = []
     masks: Bits | None = None
+    if len(group.owed) > 0 and group.stream.settings.unique_field:
+        ids = [id_ for id_ in ids if not _may_have_absorbed(group, id_)]
 
     # Find the pending entries, and note the worker's progress through its batch.
     handout = pending.get(ids[0]) if ids else None
@@ -135,13 +139,22 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
 def would_ack(group: Group, id_: EntryID) -> bool:
     """Whether acked() would finish the entry. Raises NotResident."""
     if id_ in group.pending:
-        return True
+        return not _may_have_absorbed(group, id_)
     if not group.mode.leases:
         return False
     letter = group.dead_letters.listed.get(id_)
     if letter is not None:
         return letter.cause == b"attempts"
     return bool(_lost_deliveries(group, [id_]))
+
+
+def _may_have_absorbed(group: Group, id_: EntryID) -> bool:
+    """Whether an ack of the pending entry could lose a duplicate of its job.
+
+    A crash may have lost the delivery of an unstarted entry. The entry then absorbs
+    duplicates while its job runs, so it must be delivered again.
+    """
+    return bool(group.stream.settings.unique_field) and group.is_unstarted(id_)
 
 
 def _ackable_outside_pel(
@@ -204,7 +217,7 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
         note_runs(group, pending, None if options.suspend else options.reason, now_ms)
 
     if forced:
-        force(group, forced)
+        force(group, forced, now_ms)
     nacked = {*pending, *forced}
     tallies = {
         id_: _nacked_tally(group, id_, options, count)
@@ -215,6 +228,8 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     dead, retried = _split_dead(group, tallies, options)
     _dead_letter(group, dead, options, now_ms)
     finish_deleted_and_dead(group, deleted, ())
+    if options.unstarted:
+        _undo_first_claims(group, retried, now_ms)
     if retried:
         _schedule_retries(group, retried, options, now_ms)
 
@@ -384,6 +399,8 @@ def _nacked_tally(group: Group, id_: EntryID, options: Nack, occurrences: int) -
     tally = group.tally(id_)
     if options.retry_count is not None:
         return Tally(options.retry_count, options.retry_count, tally.first_ms)
+    if options.unstarted and group.is_first_claim(id_):
+        return UNDELIVERED
     if options.mode == SILENT:
         return tally.undone(occurrences)
     if options.mode == FATAL and not group.mode.leases:
@@ -398,6 +415,17 @@ def _dead_letter(group: Group, dead: _Tallies, options: Nack, now_ms: int) -> No
         group, list(dead), now_ms, cause=cause, reason=reason, tallies=dead
     )
     finish_deleted_and_dead(group, (), letters, options.mode.lower())
+
+
+def _undo_first_claims(group: Group, retried: _Tallies, now_ms: int) -> None:
+    """End the first claims among these, as if their reply had never been sent. The
+    empty history is what tells later that their jobs have never started."""
+    by_handout: dict[HandOut, _Tallies] = {}
+    for id_ in retried:
+        if group.is_first_claim(id_):
+            by_handout.setdefault(group.pending[id_], {})[id_] = UNDELIVERED
+    for handout, tallies in by_handout.items():
+        end_without_history(handout, tallies, now_ms)
 
 
 def _schedule_retries(

@@ -158,7 +158,7 @@ def note(stream: Stream, digest: bytes, id_: EntryID, wall_ms: int) -> None:
     for other in values.next_to_check():
         # A check is not worth a disk read. The value is checked again later.
         with suppress(NotResident):
-            if other != digest and not _is_waiting(stream, values.get(other), wall_ms):
+            if other != digest and _is_stale(stream, values.get(other), wall_ms):
                 stale.append(other)
 
     if values.count - len(stale) < VALUES_MAX or values.get(digest):
@@ -189,9 +189,19 @@ def _record(change: UniqueSet) -> None:
     change.target.ledger.changes.append(change)
 
 
+def _is_stale(stream: Stream, id_: EntryID, wall_ms: int) -> bool:
+    """Whether the entry does not wait, and XNACK UNSTARTED cannot make it wait again.
+
+    Raises NotResident.
+    """
+    if _is_waiting(stream, id_, wall_ms):
+        return False
+    return not any(group.is_first_claim(id_) for group in stream.groups.values())
+
+
 def _is_waiting(stream: Stream, id_: EntryID, wall_ms: int) -> bool:
-    """Whether the entry is scheduled or new to every group, and far from each group's
-    max-age-ms.
+    """Whether the entry is scheduled, or new or unstarted for every group, and far from
+    each group's max-age-ms.
 
     Raises NotResident.
     """
@@ -202,6 +212,6 @@ def _is_waiting(stream: Stream, id_: EntryID, wall_ms: int) -> bool:
 
     for group in stream.groups.values():
         is_old = 0 < group.settings.group_max_age_ms < _MAX_AGE_DIVISOR * age_ms
-        if is_old or not (is_scheduled or group.is_new(id_)):
+        if is_old or not (is_scheduled or group.is_new(id_) or group.is_unstarted(id_)):
             return False
     return is_scheduled or stream.contains(id_)

@@ -282,8 +282,9 @@ class Job(Generic[R_co]):  # noqa: UP046  # Users rely on the covariance.
     def cancel(self, *, any_state: bool = False) -> bool:
         """Cancel the job if it has not begun, or with ``any_state`` if unfinished.
 
-        Without ``any_state``, this cancels a job that is scheduled or was never
-        delivered to a worker. ``True`` then means that none of its code ever runs.
+        Without ``any_state``, this cancels a job that is scheduled, was never
+        delivered, or was returned by a worker that had not begun it. ``True`` then
+        means that none of its code ever runs.
         Only a crash of a server without durable claims can forget a delivery.
 
         Args:

@@ -282,7 +282,7 @@ def claim(group: Group, ask: Ask, ids: list[int]) -> list[int]:
         if item is None:
             if not ask.force:
                 continue
-            group.put_back(id_)
+            group.force(id_, ask.now_ms)
             item = group.pending[id_]
             item.deliveries = 1  # Redis counts being forced as one
         elif not _may_take(group, id_, ask):

@@ -62,7 +62,7 @@ def nack(group: Group, marks: Sequence[Mark], wish: Nacked, now_ms: int) -> int:
         if id_ not in group.pending:
             if not wish.force or wish.member or id_ not in group.entries:
                 continue
-            group.put_back(id_)
+            group.force(id_, now_ms)
         elif not _may_nack(group, group.pending[id_], wish):
             continue
         done += 1
@@ -82,6 +82,12 @@ def _may_nack(group: Group, item: Pending, wish: Nacked) -> bool:
 
 def _nack_one(group: Group, id_: int, wish: Nacked, now_ms: int) -> None:
     item, outcome = group.pending[id_], wish.mode.lower()
+    is_first = (item.attempts, item.deliveries) == (1, 1) and not item.story
+    if wish.unstarted and is_first and id_ not in group.redriven:
+        item.attempts = item.deliveries = item.first_ms = 0
+        item.let_go()
+        return
+
     if wish.retry_count is not None:
         item.attempts = item.deliveries = wish.retry_count
     elif wish.mode == b"SILENT":

@@ -201,6 +201,13 @@ class Group:
         self.finished_above_head.discard(id_)
         self.pending[id_] = Pending(story=letter.story if letter else [])
 
+    def force(self, id_: int, now_ms: int) -> None:
+        """A finished entry gets a story, since its job has run."""
+        is_finished = id_ not in self.dead and id_ not in self.new()
+        self.put_back(id_)
+        if is_finished and self.leases:
+            self.pending[id_].tell(now_ms, b"silent", always=True)
+
     def hand_out(self, id_: int, ask: Ask, nonce: int, outcome: bytes) -> None:
         """A new attempt."""
         self.worked.add(ask.consumer)

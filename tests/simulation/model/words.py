@@ -66,6 +66,7 @@ class Nacked:
     force: bool = False
     member: Member | None = None  # CONSUMER
     suspend: bool = False
+    unstarted: bool = False
 
 
 @dataclass

@@ -25,6 +25,7 @@ RETRY_COUNTS = st.sampled_from([None, None, None, 0, 2, 9])
 NACKS = st.builds(
     Nacked, MODES, DELAYS, st.sampled_from([b"", b"", b"why"]), RETRY_COUNTS
 )
+UNSTARTED = Nacked(b"SILENT", unstarted=True)
 SUSPENSIONS = st.builds(
     Nacked,
     st.just(b"SILENT"),
@@ -62,6 +63,11 @@ class SettleRules(RestartRules):
     @rule(data=st.data(), how=HOW, wish=NACKS)
     def nack_pending(self, data: st.DataObject, how: str, wish: Nacked) -> None:
         self._nack(*self._pending_marks(data, how), wish)
+
+    @precondition(lambda self: any(g.pending for g in self.model.groups.values()))
+    @rule(data=st.data(), how=HOW)
+    def nack_unstarted(self, data: st.DataObject, how: str) -> None:
+        self._nack(*self._pending_marks(data, how), UNSTARTED)
 
     @precondition(lambda self: any(g.pending for g in self.model.groups.values()))
     @rule(data=st.data(), how=HOW, wish=SUSPENSIONS, others=ID_LISTS)
@@ -176,7 +182,8 @@ class SettleRules(RestartRules):
     def _nack(self, name: bytes, marks: Sequence[Mark], wish: Nacked) -> None:
         group = self.group(name)
         if not group.mode.leases:  # these options are refused
-            wish = replace(wish, member=None, delay_ms=None, reason=b"", suspend=False)
+            wish = replace(wish, member=None, delay_ms=None, reason=b"")
+            wish = replace(wish, suspend=False, unstarted=False)
         meant = settle.Nack(
             wish.mode,
             wish.retry_count,
@@ -186,6 +193,7 @@ class SettleRules(RestartRules):
             self._holder(name, wish.member),
             wish.member is not None,
             wish.suspend,
+            wish.unstarted,
         )
 
         def verb() -> int:

@@ -25,8 +25,10 @@ class Pending:
     until_ms: int = 0
     attempts: int = 0
     handout: int = 0
+    is_first_claim: bool = False
     redriven: bool = False
     nacked: bool = False  # A nack ended its latest attempt; SILENT ends none.
+    may_have_started: bool = False  # In a delivery that XNACK UNSTARTED did not undo.
 
 
 @dataclass
@@ -101,6 +103,12 @@ class Group:
     @property
     def backlog(self) -> int:
         return len(self.new) + len(self.owed) + len(self.having(*HELD))
+
+    def is_undelivered(self, id_: int) -> bool:
+        item = self.pending.get(id_)
+        if item is None:
+            return id_ in self.new
+        return not (item.may_have_started or item.redriven)
 
     def needs(self, id_: int) -> bool:
         return id_ in self.new or id_ in self.pending or id_ in self.dead
@@ -336,7 +344,7 @@ class Stream:
             return self.is_young(wall_ms - self.scheduled[id_][0])
         return (
             id_ in self.entries
-            and all(id_ in group.new for group in self.groups.values())
+            and all(group.is_undelivered(id_) for group in self.groups.values())
             and self.is_young(wall_ms - (id_ >> 64))
         )
 

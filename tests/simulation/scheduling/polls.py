@@ -133,4 +133,5 @@ class Poll:
         item = group.pending.setdefault(id_, Pending(group.entries[id_]))
         item.state, item.until_ms = CLAIMED, self.now_ms + VISIBILITY_MS
         item.attempts += 1
+        item.is_first_claim, item.may_have_started = not item.may_have_started, True
         item.handout = self.handout

@@ -293,8 +293,11 @@ def _follow_dropped(world: World, name: str, group: Group) -> bool:
 def ack(world: World) -> None:
     name, group = _group(world)
     if ids := _some(world, group.having(*HELD) | group.owed):
-        same(Promise.SAME_REPLY, world.call("XACK", KEY, name, *_ids(ids)), len(ids))
-        for id_ in ids:
+        # An unstarted entry may have absorbed a duplicate, which its ack would lose.
+        is_unique = bool(world.model.unique_field)
+        done = [id_ for id_ in ids if not (is_unique and group.is_undelivered(id_))]
+        same(Promise.SAME_REPLY, world.call("XACK", KEY, name, *_ids(ids)), len(done))
+        for id_ in done:
             group.acknowledge(id_)
 
 
@@ -329,9 +332,13 @@ def nack(world: World) -> None:
     if not (ids := _some(world, group.having(CLAIMED))):
         return
     words = "IDS", len(ids), *_ids(ids), *(["DELAY", delay_ms] if delay_ms else [])
+    is_unstarted = mode == "SILENT" and not delay_ms and choice([True, True, False])
+    words += ("UNSTARTED",) * is_unstarted
     same(Promise.SAME_REPLY, world.call("XNACK", KEY, name, mode, *words), len(ids))
     for id_ in ids:
         item = group.pending[id_]
+        if is_unstarted and item.is_first_claim:
+            item.may_have_started = False
         if mode == "SILENT":
             item.attempts -= 1
             group.refund(id_)

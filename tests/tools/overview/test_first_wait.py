@@ -47,6 +47,18 @@ def test_it_is_the_age_of_the_oldest_job_that_was_never_delivered(settings):
 
 
 @pytest.mark.parametrize("settings", GROUPS[:3])
+@pytest.mark.parametrize(("option", "hours"), [("UNSTARTED", 1), ("", 0)])
+def test_a_job_that_was_returned_unstarted_still_waits(settings, option, hours):
+    clocked, driver = started(settings)
+    add(driver, 1)
+    (id_,) = poll(driver)
+    driver.script(f"XNACK s g SILENT IDS 1 {id_} {option}")
+    clocked.advance(HOUR_MS)
+
+    assert first_wait(driver) == hours * HOUR_MS
+
+
+@pytest.mark.parametrize("settings", GROUPS[:3])
 @pytest.mark.parametrize(
     "ending",
     [

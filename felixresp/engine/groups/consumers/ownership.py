@@ -65,8 +65,9 @@ def name_of_unowned(group: Group, id_: EntryID) -> bytes:
         # anyway. Then a redriven entry has an empty name too.
         is_empty = _was_nacked(group, next(reversed(group.delayed), MIN_ID))
     else:
-        # An entry without any attempt was made pending by XNACK FORCE.
-        is_empty = id_ not in group.histories
+        # XNACK leaves no first delivery with its options FORCE and UNSTARTED.
+        history = group.histories.get(id_)
+        is_empty = not history or history[-1].outcome == b"silent"
     return b"" if is_empty else _UNCLAIMED
 
 

@@ -8,7 +8,7 @@ disk read or take too long, it errs towards a younger job, or none.
 from __future__ import annotations
 
 from contextlib import suppress
-from itertools import chain
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
@@ -51,6 +51,20 @@ def waits_since_ms(group: Group, wall_ahead_ms: int) -> int:
 
     # A job has not waited for this group before the group was created or rewound.
     return since_ms and max(since_ms, group.activity.positioned_ms)
+
+
+def unstarted_since_ms(group: Group, wall_ahead_ms: int) -> int:
+    """Like waits_since_ms(), for the oldest job that a worker has returned unstarted.
+
+    The result is 0 while such a job may be waiting for a retry or a pause of its key.
+    """
+    if group.paused or not group.resident or may_have_retry_waits(group):
+        return 0
+
+    for id_ in islice(group.owed_from(_TIMELESS_ID_MAX + 1), _SKIPS_MAX):
+        if group.is_unstarted(id_):
+            return max((id_ >> 64) - wall_ahead_ms, group.activity.positioned_ms)
+    return 0
 
 
 def may_have_retry_waits(group: Group) -> bool:

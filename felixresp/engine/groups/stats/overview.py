@@ -17,6 +17,7 @@ from felixresp.engine.groups.lanes.reports import first_passed_over
 from felixresp.engine.groups.stats.abandoned import count_abandoned
 from felixresp.engine.groups.stats.first_wait import (
     may_have_retry_waits,
+    unstarted_since_ms,
     waits_since_ms,
 )
 from felixresp.engine.groups.stats.joint_deaths import (
@@ -172,6 +173,8 @@ class GroupStatus:
             added_ms = _unless_in_future((new >> 64) - ahead_ms, now_ms)
             self.new_ms = since_ms if paused.keys else added_ms
             oldest = min(oldest, new) if oldest else new
+        if self.owed and (since_ms := unstarted_since_ms(group, ahead_ms)):
+            self.first_wait_ms = max(now_ms - since_ms, self.first_wait_ms)
         # When the oldest unfinished entry that is not suspended was added, or 0.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
+from felixresp.clock import SystemClock
 from felixresp.engine import changes as c
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID, EntryID
@@ -171,6 +172,10 @@ class DoubtfulGroups:
         entries = self._data.ids(group.stream, first, last)
         ids = [id_ for id_ in entries if not any(id_ in each for each in known)]
         self._make_pending(group, ids)
+        if ids and group.mode.leases:
+            # These jobs may have run. Without a history they would count as unstarted.
+            now_ms = SystemClock().wall_ms()
+            self._data.apply(c.Lapsed(group, tuple(ids), now_ms, b"silent"))
         self._repeated.setdefault(group, []).extend(ids)
 
     def _make_pending(self, group: Group, ids: Iterable[EntryID]) -> None:
