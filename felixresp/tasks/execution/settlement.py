@@ -13,6 +13,7 @@ from felixresp.job_format import GROUP, Result, store
 from felixresp.tasks.execution.delivery import Delivery
 from felixresp.tasks.execution.history import Record, finish_command
 from felixresp.worker.consumer import nack_command
+from felixresp.worker.unstarted import unstarted_nack
 
 # The last three are the modes of XNACK: retry, dead-letter, and give back.
 Mode = Literal["ACK", "RESCHEDULE", "FAIL", "FATAL", "SILENT"]
@@ -37,6 +38,8 @@ class Settlement:
     to_parent: Report | None = None
     # The record for the queue's history, sent with the ack.
     record: Record | None = None
+    # Adds UNSTARTED to a SILENT nack that has no other option.
+    is_unstarted: bool = False
 
     def commands(self, delivery: Delivery) -> list[Command]:
         """Return all commands for this job alone, in order."""
@@ -67,6 +70,8 @@ class Settlement:
             options += ["RETRYCOUNT", self.retry_count]
         if self.suspends:
             options.append("SUSPEND")
+        if self.is_unstarted and not options:
+            return unstarted_nack(stream, GROUP, receipt)
         return nack_command(stream, GROUP, self.mode, receipt, *options)
 
     def as_cancelled(self) -> Settlement:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import threading
 from collections import deque
+from collections.abc import Callable
 from itertools import islice
 
 from felixresp.tasks.execution import Run
-from felixresp.tasks.worker.ipc import Activity, Assignment
+from felixresp.tasks.worker.ipc import Activity, Assignment, Stale
 
 Decoded = tuple[Assignment, Run]
 
@@ -19,8 +20,9 @@ class Slots:
     would only compete for the GIL.
     """
 
-    def __init__(self, activity: Activity) -> None:
+    def __init__(self, activity: Activity, on_stale: Callable[[Stale], None]) -> None:
         self._activity = activity
+        self._on_stale = on_stale
         self._lock = threading.Lock()
         self._waiting: deque[Decoded] = deque()
         self._running: set[int] = set()  # The places of the jobs that have a slot.
@@ -36,9 +38,11 @@ class Slots:
             self._waiting += jobs
 
     def fill(self) -> list[Decoded]:
-        """Give the free slots to waiting jobs, and return these jobs."""
+        """Give the free slots to waiting jobs, and return these jobs. Report those
+        that must not start, because the worker was frozen after their poll."""
         activity, waiting = self._activity, self._waiting
         started = []
+        stale = []
         with self._lock:
             while waiting and len(self._running) < activity.granted_slots[0]:
                 job, run = waiting[0]
@@ -47,11 +51,22 @@ class Slots:
                     break
 
                 waiting.popleft()
-                if activity.take(job):
-                    self._running.add(job.place)
-                    started.append((job, run))
-                    if takes_turns:
-                        self._quick_place = job.place
+                if not activity.take(job):
+                    continue
+                # A job with an error only has its hooks left, which no other worker
+                # would run.
+                is_stale = job.delivery.polled_at < activity.pulse.trusted_from()
+                if is_stale and not job.error:
+                    stale.append(job.place)
+                    continue
+
+                self._running.add(job.place)
+                started.append((job, run))
+                if takes_turns:
+                    self._quick_place = job.place
+
+        if stale:
+            self._on_stale(Stale(stale))
         return started
 
     def take_without_slot(self, job: Assignment) -> bool:

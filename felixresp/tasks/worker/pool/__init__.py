@@ -19,6 +19,7 @@ from felixresp.tasks.errors import WorkerLost
 from felixresp.tasks.execution import Delivery
 from felixresp.tasks.outbox.running import RelayReport, RelayStatus
 from felixresp.tasks.worker import ipc
+from felixresp.tasks.worker.freezes import FreezeWatch
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.job_log import label, log_long_run
 from felixresp.tasks.worker.options import Options, log
@@ -45,7 +46,7 @@ _REFILL_SHARE = 0.6
 class PoolListener(Protocol):
     def on_finished(self, job: Assignment, report: ipc.Finished) -> None: ...
 
-    def nack(self, job: Assignment, *, has_begun: bool = False) -> None: ...
+    def nack(self, job: Assignment) -> None: ...
 
     def on_taken_back(self, job: Assignment) -> None: ...
 
@@ -79,6 +80,7 @@ class Pool:
         self._to_isolate = deque() if options.concurrency > 1 else self._to_share
         self._timed_tasks: set[str] = set()  # The plain tasks that have a timeout.
 
+        self._freeze_watch = FreezeWatch()
         self._quick_jobs = QuickJobs()
         queues = self._to_share, self._to_isolate
         self._short_jobs = ShortJobs(self, queues, self._quick_jobs)
@@ -229,6 +231,12 @@ class Pool:
 
         self.assign_and_wake()
 
+    def pulse(self) -> None:
+        """Show the processes that the supervisor runs. Call this every PULSE_S."""
+        self._freeze_watch.note_pulse()
+        for process in self.processes:
+            process.show_pulse(self._freeze_watch)
+
     # --- jobs
 
     def _assign(self) -> None:
@@ -283,9 +291,9 @@ class Pool:
         self._quick_jobs.forget(job)
         return job
 
-    def _give_back(self, job: Assignment, *, has_begun: bool = False) -> None:
+    def _give_back(self, job: Assignment) -> None:
         self.job_count -= 1
-        self._listener.nack(job, has_begun=has_begun)
+        self._listener.nack(job)
 
     def _drop_cancelled(self, job: Assignment) -> None:
         self.job_count -= 1
@@ -300,7 +308,7 @@ class Pool:
         else:
             self._to_isolate.append(job)
 
-    def _on_report(self, process: Process, report: ipc.Report) -> None:
+    def _on_report(self, process: Process, report: ipc.Report) -> None:  # noqa: PLR0912 - by kind
         if isinstance(report, ipc.Finished):
             self.job_count -= 1
             job = self._release(process, report.place)
@@ -315,6 +323,8 @@ class Pool:
             self._timed_tasks.add(process.jobs[report.place].delivery.task)
             self._isolate(self._release(process, report.place))
             self._short_jobs.watch()
+        elif isinstance(report, ipc.Stale):
+            self._on_stale(process, report.places)
         elif isinstance(report, ipc.Overdue) and report.is_abandoned:
             self._on_abandoned(process, report)
         elif isinstance(report, ipc.Overdue):
@@ -338,6 +348,7 @@ class Pool:
     def _on_ready(self, process: Process, report: ipc.Ready) -> None:
         if self.app is None:
             self.app = report
+        process.show_pulse(self._freeze_watch)
         self._loaded_at = time.monotonic()
         if process.is_isolated:
             self._cannot_isolate = False
@@ -345,6 +356,15 @@ class Pool:
             self._has_crashed = False
         if self.is_draining:
             process.tell(ipc.SHUTDOWN)
+
+    def _on_stale(self, process: Process, places: list[int]) -> None:
+        self.pulse()  # Until the next pulse, new jobs would be stale too.
+        for place in places:
+            job = self._release(process, place)
+            if job.is_cancelled:
+                self._drop_cancelled(job)
+            else:
+                self._give_back(job)
 
     def _on_abandoned(self, process: Process, report: ipc.Overdue) -> None:
         process.recycle("an async job has ignored its cancellation")
@@ -368,6 +388,7 @@ class Pool:
 
         A job is blamed for the end only if it was alone in the process.
         """
+        process.note_begun_jobs()
         culprit = process.culprit(how)
         for place in list(process.failed):
             self._finish_without_hooks(process, place)
@@ -381,11 +402,10 @@ class Pool:
                 self._isolate(culprit, first=True)
         elif self._is_closed.is_set():
             for place, job in process.jobs.items():
-                has_begun = process.has_begun(place)
-                if has_begun and not job.is_cancelled:
+                if process.has_begun(place) and not job.is_cancelled:
                     text = "%s was interrupted by the shutdown, and will run again"
                     log.warning(text, label(job.delivery))
-                self._give_back(job, has_begun=has_begun)
+                self._give_back(job)
         else:
             if count := sum(not job.is_cancelled for job in process.jobs.values()):
                 text = "starting the %d jobs of %s again, each alone"

@@ -17,6 +17,7 @@ from itertools import count, islice
 from felixresp.system.memory_file import file_in_memory
 from felixresp.tasks.errors import WorkerLost, timed_out
 from felixresp.tasks.worker import ipc, report_pipe
+from felixresp.tasks.worker.freezes import FreezeWatch
 from felixresp.tasks.worker.job_log import log_long_run
 from felixresp.tasks.worker.options import Options, log
 from felixresp.tasks.worker.pool.preload import Fork, Preloader
@@ -154,6 +155,9 @@ class Process:
 
     def __str__(self) -> str:
         return f"process {self._process.pid}" if self._process else "a process"
+
+    def show_pulse(self, watch: FreezeWatch) -> None:
+        self._activity.pulse.write(watch)
 
     def grant_slot(self) -> None:
         """Give the process one more slot, until it has no job for that slot."""
@@ -293,6 +297,11 @@ class Process:
 
     def has_begun(self, place: int) -> bool:
         return bool(self._activity.began[place])
+
+    def note_begun_jobs(self) -> None:
+        """Mark the jobs that have begun here, before they leave the ended process."""
+        for place, job in self.jobs.items():
+            job.has_begun |= self.has_begun(place)
 
     def untimed_s(self, place: int) -> float:
         """Return how long a job has run; 0 if it has a timeout, or has not begun."""

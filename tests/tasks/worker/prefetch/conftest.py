@@ -26,8 +26,9 @@ class Backlog:
     def add(self, task, names):
         return short.app.enqueue_many(task.prepare(name) for name in names)
 
-    def start(self, *flags, before=""):
-        return self._start(*flags, app=f"{short.__name__}:app", before=_CLOCK + before)
+    def start(self, *flags, before="", fork=True):
+        app = f"{short.__name__}:app"
+        return self._start(*flags, app=app, before=_CLOCK + before, fork=fork)
 
     def starts(self):
         path = self._directory / "starts"

@@ -33,6 +33,17 @@ def test_the_flag_turns_it_off(backlog):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("processes", "prefetches"), [(1, False), (2, True)])
+def test_it_needs_a_second_slot(backlog, processes, prefetches):
+    backlog.add(plain, WARM_UP + HANGING)
+    backlog.start(f"--processes={processes}", "--concurrency=1")
+
+    waiting = backlog.wait_until_stuck("hang", left=len(HANGING), slots=processes)
+
+    assert (waiting > 0) == prefetches
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", LIMITS)
 def test_a_limit_that_is_set_at_run_time_ends_it(backlog, client, limit):
     rest = ["gate"] * SLOTS + WARM_UP + HANGING

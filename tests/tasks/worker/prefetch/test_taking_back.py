@@ -94,6 +94,49 @@ def test_a_shutdown_returns_the_waiting_jobs_at_once(backlog, task):
     assert sorted(backlog.starts()) == WARM_UP + ["gate"] * SLOTS
 
 
+@pytest.mark.parametrize("why", ["late", "shutdown"])
+def test_a_returned_job_absorbs_a_duplicate_and_can_be_cancelled(backlog, why):
+    backlog.add(plain, WARM_UP + ["hang"] * SLOTS)
+    unique = plain.using(unique="report")
+    job = unique.enqueue("unique")
+    backlog.add(plain, numbered(500))
+    worker = backlog.start()
+    assert backlog.wait_until_stuck("hang", left=SLOTS + 501) > 0
+
+    if why == "late":
+        backlog.move_clock()
+    else:
+        worker.process.terminate()
+    until(lambda: len(backlog.held()) == SLOTS)
+
+    assert unique.enqueue("unique").id == job.id
+    assert job.cancel()
+
+
+def test_a_job_that_a_shutdown_has_interrupted_is_not_cancelled(backlog):
+    (job,) = backlog.add(plain, ["hang"])
+    worker = backlog.start("--drain-timeout=0")
+    until(backlog.starts)
+    worker.stop()
+
+    assert (job.state(), job.cancel()) == ("waiting", False)
+
+
+def test_a_job_that_waits_for_its_restart_is_not_cancelled(backlog):
+    jobs = backlog.add(plain, ["hang"] * 2)
+    no_isolated_process = (
+        "from felixresp.tasks.worker.pool import Pool\n"
+        "Pool._needs_isolated_process = lambda *_: False"
+    )
+    worker = backlog.start(before=no_isolated_process)
+    until(lambda: len(backlog.starts()) == 2)
+    backlog.add(plain, ["crash"])
+    until(lambda: "starts again" in worker.log)
+    assert worker.stop() == 0
+
+    assert [(job.state(), job.cancel()) for job in jobs] == [("waiting", False)] * 2
+
+
 @all_kinds
 def test_a_shutdown_in_a_backlog_repeats_no_job(backlog, task):
     names = numbered(3000)
