@@ -20,7 +20,9 @@ _CHECK_S = 0.02
 
 
 class JobSource(Protocol):
-    requests: int  # Polls and nacks of unstarted jobs that are under way.
+    @property
+    def has_requests(self) -> bool:
+        """Whether a poll, an ack or a nack is under way."""
 
     @property
     def is_stopping(self) -> bool: ...
@@ -74,14 +76,14 @@ class Isolation:
     async def wait_until_alone(self) -> None:
         """Wait for the other jobs, until the pause ends or the worker stops.
 
-        Also wait for polls under way: one may still claim a job, which would lose an
-        attempt if the worker crashed. Only that wait has a short limit, because the
-        poll's shard may be down.
+        Also wait for polls and acks under way: their jobs would lose an attempt if the
+        worker crashed. Only that wait has a short limit, because their shard may be
+        down.
         """
         sources, polls_end_at = self.sources, time.monotonic() + POLL_GRACE_S
         while self._pause_timer is not None and not any(s.is_stopping for s in sources):
             is_busy = sum(source.used_slots() for source in sources) > 1
-            is_polling = any(source.requests for source in sources)
+            is_polling = any(source.has_requests for source in sources)
             if not (is_busy or (is_polling and time.monotonic() < polls_end_at)):
                 return
             await asyncio.sleep(_CHECK_S)

@@ -12,7 +12,7 @@ import traceback
 import pytest
 import redis
 
-from felixresp.worker import Worker, consumer
+from felixresp.worker import Worker, acks, consumer
 from felixresp.worker import client as connections
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.server_process import HOST, ServerProcess, free_port
@@ -77,7 +77,7 @@ def test_a_worker_stops_without_its_server(number, tmp_path, caplog, monkeypatch
     """One slot polls, and the other has a job to acknowledge."""
     monkeypatch.setattr(connections, "_TIMEOUT_S", 10 * WAIT_S)
     monkeypatch.setattr(consumer, "POLL_GRACE_S", 0.1)
-    monkeypatch.setattr(consumer, "_SETTLE_GRACE_S", 0.1)
+    monkeypatch.setattr(acks, "SETTLE_GRACE_S", 0.1)
     began, may_end = threading.Event(), threading.Event()
     with ServerProcess.start(tmp_path) as server:
         worker = Worker(server.url, max_outage=None)

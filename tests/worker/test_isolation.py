@@ -117,10 +117,11 @@ def test_of_several_in_one_reply_it_holds_only_the_one_that_runs(
 ):
     poll, held = consumer.Consumer.poll, []
 
-    async def poll_together(self, count, *, block):
+    async def poll_together(self, count, **options):
         """As the server replies when its period of single replies is over."""
-        entries = await poll(self, count, block=block)
-        while 0 < len(entries) < count and (more := await poll(self, 1, block=False)):
+        entries = await poll(self, count, **options)
+        options["block"] = False
+        while 0 < len(entries) < count and (more := await poll(self, 1, **options)):
             entries += more
         return entries
 

@@ -165,7 +165,7 @@ def named_in_the_library(known):
     shared = "cancelling.py", "job_state.py", "waking.py"
     files |= {package / "client" / name for name in shared}
     files.add(package / "job_format.py")
-    for file in files - {package / "tasks" / "taskiq.py"}:
+    for file in files - {*package.glob("tasks/taskiq/*.py")}:
         for node in ast.walk(ast.parse(file.read_text())):
             parts = (
                 node.args if isinstance(node, ast.Call) else getattr(node, "elts", [])
@@ -173,8 +173,6 @@ def named_in_the_library(known):
             words = [str(getattr(part, "value", "")) for part in parts[:2]]
             if (file.name, words) == ("testing.py", ["INFO", "server"]):
                 continue  # The test worker does without it if it is denied.
-            if (file.name, words[:1]) == ("consumer.py", ["XEXPLAIN"]):
-                continue  # Only felixresp.worker sends it.
             if words and words[0].isupper():
                 both = "|".join(words).lower()
                 yield from {both if both in known else words[0].lower()} & known

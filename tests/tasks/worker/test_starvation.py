@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from felixresp.tasks.execution import Delivery, Settlement
+from felixresp.tasks.prefetch.count import Prefetch
 from felixresp.tasks.worker.options import Options
-from felixresp.tasks.worker.prefetch import Prefetch
 from felixresp.tasks.worker.starvation import MinimumDelays
 from felixresp.tasks.worker.supervisor import Supervisor
 from tests.support.waiting import WAIT_S, until
@@ -77,7 +77,7 @@ def test_a_poll_blocks_only_after_one_has_found_a_free_slot():
     supervisor._claims["calls"] = SimpleNamespace(
         held=0, poll=poll, is_limited=None, note_backlog=dict
     )
-    supervisor._prefetch["calls"] = Prefetch(0, {})
+    supervisor._prefetch["calls"] = Prefetch(0, {}.get)
     supervisor._minimum_delays.by_stream["calls"] = 5
 
     for _ in range(2):

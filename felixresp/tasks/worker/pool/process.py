@@ -16,13 +16,13 @@ from itertools import count, islice
 
 from felixresp.system.memory_file import file_in_memory
 from felixresp.tasks.errors import WorkerLost, timed_out
+from felixresp.tasks.prefetch.count import SHORT_S, WAITING_MAX
 from felixresp.tasks.worker import ipc, report_pipe
 from felixresp.tasks.worker.freezes import FreezeWatch
 from felixresp.tasks.worker.job_log import log_long_run
 from felixresp.tasks.worker.options import Options, log
 from felixresp.tasks.worker.pool.preload import Fork, Preloader
 from felixresp.tasks.worker.pool.spawning import describe_exit, kill_group, spawn
-from felixresp.tasks.worker.prefetch import SHORT_S
 
 KILLED = "Its process was killed."
 _MODULE = "felixresp.tasks.worker.child"
@@ -81,7 +81,7 @@ class Process:
         self.used_slots = 0
         # The number of reports from the pipe since the last check of QuickJobs.
         self.quiet_reports = 0
-        self._free_places = list(range(self._slots + ipc.WAITING_MAX))
+        self._free_places = list(range(self._slots + WAITING_MAX))
         self._tickets = count(1)
         # The time of each revocation whose job is not taken back yet, by place.
         self._revoked_at: dict[int, float] = {}

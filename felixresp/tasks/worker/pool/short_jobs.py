@@ -14,12 +14,12 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Protocol
 
+from felixresp.tasks.prefetch.count import WAIT_MAX_S
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.pool.process import Process
 from felixresp.tasks.worker.pool.quick_jobs import QuickJobs
 
 _CHECK_S = 0.004
-_WAIT_MAX_S = 0.1  # The longest that a prefetched job waits for a slot.
 
 
 class Owner(Protocol):
@@ -105,4 +105,4 @@ class ShortJobs:
         return is_any_waiting
 
     def _is_late(self, job: Assignment) -> bool:
-        return self._pool.is_draining or job.since < time.monotonic() - _WAIT_MAX_S
+        return self._pool.is_draining or job.since < time.monotonic() - WAIT_MAX_S

@@ -11,9 +11,10 @@ WARM_UP = ["a"] * 600
 # All jobs count as short, and no job has waited too long until the file "late" exists.
 _CLOCK = """
 import math, os, types
-from felixresp.tasks.worker import prefetch, supervisor
+from felixresp.tasks.prefetch import count
+from felixresp.tasks.worker import supervisor
 from felixresp.tasks.worker.pool import short_jobs
-prefetch.SHORT_S = 1000
+count.SHORT_S = 1000
 now = lambda: math.inf if os.path.exists("late") else -math.inf
 short_jobs.time = types.SimpleNamespace(monotonic=now)
 """

@@ -2,10 +2,9 @@
 
 import pytest
 
-from felixresp.tasks.execution import Delivery, Settlement, suspects
-from felixresp.tasks.worker.claims.limits import has_limits
-from felixresp.tasks.worker.ipc import WAITING_MAX, Finished
-from felixresp.tasks.worker.prefetch import Prefetch
+from felixresp.tasks.execution import Delivery, suspects
+from felixresp.tasks.prefetch.count import WAITING_MAX, Prefetch
+from felixresp.tasks.prefetch.limits import has_limits
 from tests.support.waiting import until
 from tests.tasks.worker.prefetch.conftest import SLOTS, WARM_UP
 from tests.tasks.worker.prefetch.short import app, coroutine, fragile, plain
@@ -122,10 +121,9 @@ def job(task="t", attempt=1, **more):
 
 
 def after_jobs(held_s, count=100, max_attempts=5):
-    prefetch = Prefetch(count_max=50, max_attempts={})
-    report = Finished(0, "done", Settlement("ACK"), "t", max_attempts=max_attempts)
+    prefetch = Prefetch(count_max=50, max_attempts_of={"t": max_attempts}.get)
     for _ in range(count):
-        prefetch.note_end(report, held_s)
+        prefetch.note_end(held_s)
     return prefetch
 
 
@@ -145,17 +143,17 @@ def after_jobs(held_s, count=100, max_attempts=5):
 def test_the_count_follows_the_jobs(held_s, delivery, count):
     prefetch = after_jobs(held_s)
 
-    prefetch.note_poll([job(), delivery], has_backlog=True, is_limited=False)
+    prefetch.note_poll([job(), delivery], count=2, waiting=1, is_limited=False)
 
     assert prefetch.count == count
 
 
 def test_only_a_backlog_with_known_limits_is_prefetched():
-    prefetch = after_jobs(0.001)
     counts = []
 
-    for has_backlog, is_limited in (False, False), (True, None), (True, True):
-        prefetch.note_poll([job()], has_backlog=has_backlog, is_limited=is_limited)
+    for count, is_limited in (2, False), (1, None), (1, True):
+        prefetch = after_jobs(0.001)
+        prefetch.note_poll([job()], count, waiting=0, is_limited=is_limited)
         counts.append((prefetch.count, prefetch.needs_limits))
 
     assert counts == [(0, False), (0, True), (0, False)]
@@ -164,10 +162,10 @@ def test_only_a_backlog_with_known_limits_is_prefetched():
 @pytest.mark.parametrize(("waiting", "count"), [(14, 15), (0, 0)])
 def test_no_more_is_prefetched_than_the_stream_had(waiting, count):
     prefetch = after_jobs(0.001)
-    prefetch.note_poll([job()], has_backlog=True, is_limited=False)
+    prefetch.note_poll([job()], count=1, waiting=0, is_limited=False)
 
-    prefetch.note_shortage(waiting)
-    prefetch.note_end(Finished(0, "done", Settlement("ACK"), "t"), held_s=0)
+    prefetch.note_poll([job()], count=50, waiting=waiting, is_limited=False)
+    prefetch.note_end(held_s=0)
 
     assert prefetch.count == count
 

@@ -3,7 +3,7 @@
 import pytest
 
 from felixresp.tasks.execution import Delivery
-from felixresp.tasks.worker.ipc import WAITING_MAX
+from felixresp.tasks.prefetch.count import WAITING_MAX
 from felixresp.tasks.worker.keyed_jobs import KeyedJobs
 from tests.support.waiting import until
 from tests.tasks.worker.prefetch.conftest import SLOTS, WARM_UP

@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from felixresp.tasks.execution import Delivery, Settlement
-from felixresp.tasks.worker.ipc import WAITING_MAX, Assignment
+from felixresp.tasks.prefetch.count import WAITING_MAX
+from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import Options
 from felixresp.tasks.worker.supervisor import Supervisor
 from tests.support.waiting import WAIT_S, until
@@ -109,7 +110,7 @@ def test_a_lone_job_after_a_backlog_waits_for_no_timer(backlog, client, slots):
     backlog.add(plain, WARM_UP)
     before = (
         "from felixresp.tasks.worker.claims import settlements\n"
-        "short_jobs._CHECK_S = supervisor._CHECK_S = settlements._LINGER_S = 1000"
+        "short_jobs._CHECK_S = supervisor._CHECK_S = settlements.LINGER_S = 1000"
     )
     backlog.start("--queues=default", f"--concurrency={slots}", before=before)
     backlog.wait_until_done()

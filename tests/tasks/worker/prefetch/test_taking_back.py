@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from felixresp.tasks.worker.ipc import WAITING_MAX
+from felixresp.tasks.prefetch.count import WAITING_MAX
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker.prefetch.conftest import SLOTS, WARM_UP, numbered
 from tests.tasks.worker.prefetch.short import coroutine, hasty, plain, timed
@@ -182,7 +182,7 @@ def test_the_end_of_a_process_fails_only_its_cause(backlog, client, task, name, 
 
 def test_jobs_behind_a_long_one_move_to_another_process(backlog, client):
     backlog.add(timed, WARM_UP + ["hang"] + ["b"] * 500)
-    real_clock = "import time; short_jobs.time = time; short_jobs._WAIT_MAX_S = 1000"
+    real_clock = "import time; short_jobs.time = time; short_jobs.WAIT_MAX_S = 1000"
     backlog.start("--concurrency=2", "--queues=default", before=real_clock)
 
     until(lambda: client.xlen("default") == 1)

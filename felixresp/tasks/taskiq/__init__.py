@@ -6,9 +6,8 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator
 from contextvars import ContextVar
-from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 from weakref import WeakValueDictionary
 
 from felixresp.client.setting_values import group_settings_of
@@ -23,15 +22,15 @@ except ModuleNotFoundError as error:
     _MSG = f"the broker needs taskiq: {install_hint('taskiq')}"
     raise ImportError(_MSG) from error
 
-from felixresp.client.round_trips import fields_of
 from felixresp.tasks.errors import SerializationError, UnknownTask
 from felixresp.tasks.producer import producer_id
 from felixresp.tasks.retries import MAX_ATTEMPTS
-from felixresp.worker.client import POLL_S, Client, RedisError, is_transient
-from felixresp.worker.consumer import Consumer, create_group
+from felixresp.tasks.taskiq.claims import GROUP, Claim, Claims
+from felixresp.worker.acks import Ack
+from felixresp.worker.client import POLL_S, Client
+from felixresp.worker.consumer import create_group
 from felixresp.worker.failures import ExceptionTypes, Failure, warn
 
-_GROUP = "taskiq"  # As in taskiq's RedisStreamBroker, whose jobs this one also runs.
 _GROUP_SETTINGS: dict[str, str | int] = {
     "mode": "lease",
     "backoff": "exponential 1000 2 3600000 0.2",
@@ -41,23 +40,8 @@ _GROUP_SETTINGS: dict[str, str | int] = {
     "claims-follow": "connection",  # taskiq has no hook for a heartbeat.
 }
 
-
-@dataclass(slots=True, weakref_slot=True)
-class _Claim:
-    """A job that this worker has."""
-
-    consumer: Consumer
-    entry_id: str
-    receipt: str
-    attempt: int
-    task_id: str = ""
-    failure: Failure | None = None
-    is_acked: bool = False
-    is_nacked: bool = False
-
-
 # taskiq runs each job, with its middlewares, in one asyncio task of its own.
-_claim: ContextVar[_Claim | None] = ContextVar("felixresp.claim", default=None)
+_claim: ContextVar[Claim | None] = ContextVar("felixresp.claim", default=None)
 
 
 class FelixrespBroker(AsyncBroker):
@@ -101,15 +85,17 @@ class FelixrespBroker(AsyncBroker):
     ) -> None:
         super().__init__()
         self.queue_name = queue_name
+        self._url = url
         self._client = Client(url, is_stopping=lambda: False)
         self._max_attempts = max_attempts
         self._give_up_on = give_up_on
         own = group_settings_of(group_settings)
         self._settings = _GROUP_SETTINGS | own | {"max-attempts": max_attempts}
         # The claims by receipt, oldest first. One leaves if taskiq discards its job.
-        self._unstarted: WeakValueDictionary[str, _Claim] = WeakValueDictionary()
+        self._unstarted: WeakValueDictionary[str, Claim] = WeakValueDictionary()
         self._failing: set[asyncio.Task[None]] = set()
-        self.add_middlewares(_NoteFailure(self))
+        self._listeners: list[Claims] = []
+        self.add_middlewares(_NoteOutcome(self))
 
     async def startup(self) -> None:
         self._client.is_closed = False
@@ -119,6 +105,7 @@ class FelixrespBroker(AsyncBroker):
         if self._failing:
             await asyncio.wait(self._failing)
         await super().shutdown()
+        await asyncio.gather(*(claims.close() for claims in self._listeners))
         await self._client.close()
 
     async def kick(self, message: BrokerMessage) -> None:
@@ -127,30 +114,23 @@ class FelixrespBroker(AsyncBroker):
             add: list[str | bytes] = ["XADD", queue, "NOMKSTREAM"]
             add += ["IDMP", producer, os.urandom(8).hex()]  # A resend adds no job.
             add += ["*", "name", message.task_name, "data", message.message]
-            while not await self._call(*add):
-                await self._set_up(queue)
+            while not await self._client.call(*add, grace_s=POLL_S):
+                await self._set_up(queue, self._client)
 
     async def listen(self) -> AsyncGenerator[AckableMessage]:
-        queue = self.queue_name
-        name = f"taskiq-{os.urandom(8).hex()}"
-        set_up = partial(self._set_up, queue)
-        consumer = Consumer(self._client, queue, _GROUP, name, set_up=set_up)
-        await consumer.join()
+        set_up = partial(self._set_up, self.queue_name)
+        claims = Claims(self._url, self.queue_name, self._max_attempts, set_up)
+        self._listeners = [one for one in self._listeners if not one.ended.done()]
+        self._listeners.append(claims)
 
-        while True:
-            try:
-                jobs = await consumer.poll(1, block=True) or []
-            except (RedisError, OSError) as error:
-                if is_transient(error):
-                    continue  # A worker outlasts any outage.
-                raise
-            for entry_id, fields, info in jobs:
-                text = fields_of(fields).get("data", "")
+        try:
+            while claim := await claims.take():
+                text = claim.delivery.fields.get("data", "")
                 data = text.encode(errors="surrogateescape")
-                terms = fields_of(info)
-                claim = _Claim(consumer, entry_id, terms["receipt"], terms["attempts"])
                 if await self._admit(claim, data):
                     yield AckableMessage(data=data, ack=partial(self._settle, claim))
+        finally:
+            await claims.stop()
 
     def _watch(self, task_id: str) -> None:
         """Tie the current asyncio task to its job's claim, and see to it that the job
@@ -158,10 +138,10 @@ class FelixrespBroker(AsyncBroker):
         claims = (one for one in self._unstarted.values() if one.task_id == task_id)
         claim, task = next(claims, None), asyncio.current_task()
         if claim and task:
-            _claim.set(self._unstarted.pop(claim.receipt))
+            _claim.set(self._unstarted.pop(claim.delivery.receipt))
             task.add_done_callback(partial(self._after_job, claim))
 
-    def _after_job(self, claim: _Claim, task: asyncio.Task[Any]) -> None:
+    def _after_job(self, claim: Claim, task: asyncio.Task[Any]) -> None:
         """Fail a job that taskiq has abandoned.
 
         taskiq neither acks nor stores a result after an error of a middleware or of a
@@ -169,7 +149,7 @@ class FelixrespBroker(AsyncBroker):
         """
         error = asyncio.CancelledError() if task.cancelled() else task.exception()
         if error:
-            Failure(error).log(claim.consumer.stream, claim.entry_id)
+            Failure(error).log(claim.delivery.stream, claim.delivery.entry_id)
             claim.failure = claim.failure or Failure(error)
 
         if claim.failure and not self._client.is_closed:
@@ -179,7 +159,7 @@ class FelixrespBroker(AsyncBroker):
             failing.add_done_callback(self._failing.discard)
 
     async def _fail(
-        self, claim: _Claim, failure: Failure, *, lacks_result: bool
+        self, claim: Claim, failure: Failure, *, lacks_result: bool
     ) -> None:
         try:
             if lacks_result and not self._is_retried(claim, failure):
@@ -193,8 +173,8 @@ class FelixrespBroker(AsyncBroker):
         finally:
             await self._settle(claim)
 
-    def _is_retried(self, claim: _Claim, failure: Failure) -> bool:
-        is_last = 0 < self._max_attempts <= claim.attempt
+    def _is_retried(self, claim: Claim, failure: Failure) -> bool:
+        is_last = 0 < self._max_attempts <= claim.delivery.attempt
         return not (claim.is_acked or is_last or self._is_final(failure))
 
     def _is_final(self, failure: Failure) -> bool:
@@ -202,7 +182,7 @@ class FelixrespBroker(AsyncBroker):
             self._give_up_on
         )
 
-    async def _admit(self, claim: _Claim, data: bytes) -> bool:
+    async def _admit(self, claim: Claim, data: bytes) -> bool:
         """Note a job as unstarted, or nack it if taskiq would drop it."""
         try:
             message = self.formatter.loads(data)
@@ -217,36 +197,39 @@ class FelixrespBroker(AsyncBroker):
             return False
 
         claim.task_id = message.task_id
-        self._unstarted[claim.receipt] = claim
+        self._unstarted[claim.delivery.receipt] = claim
         return True
 
-    async def _settle(self, claim: _Claim) -> None:
+    async def _settle(self, claim: Claim) -> None:
         if claim.is_acked or claim.is_nacked:
             return
         if failure := claim.failure:
             await _nack(claim, "FATAL" if self._is_final(failure) else "FAIL", failure)
         else:
-            await claim.consumer.ack(claim.entry_id)
+            # An ack before the task's end promises that the job never runs again, so it
+            # must have reached the server. A later one may wait for the next poll.
+            ack = Ack(claim.delivery.entry_id, claim.delivery.receipt)
+            await claim.claims.settle(claim, ack, must_wait=not claim.has_run)
             claim.is_acked = True
 
-    async def _set_up(self, queue: str) -> None:
-        await create_group(self._client, queue, _GROUP)
+    async def _set_up(self, queue: str, client: Client) -> None:
+        call = partial(client.call, grace_s=POLL_S)
+        await create_group(client, queue, GROUP)
         words = [word for pair in self._settings.items() for word in pair]
-        await self._call("XGROUP", "CONFIG", "SET", queue, _GROUP, *words)
-        await self._call("XCFGSET", queue, "RETENTION", "QUEUE")
-
-    async def _call(self, *command: object) -> Any:
-        return await self._client.call(*command, grace_s=POLL_S)
+        await call("XGROUP", "CONFIG", "SET", queue, GROUP, *words)
+        await call("XCFGSET", queue, "RETENTION", "QUEUE")
 
 
-async def _nack(claim: _Claim, mode: str, failure: Failure) -> None:
-    warn("%s %s failed: %s", claim.consumer.stream, claim.entry_id, failure.summary)
-    await claim.consumer.nack(mode, claim.receipt, "REASON", failure.reason)
+async def _nack(claim: Claim, mode: Literal["FAIL", "FATAL"], failure: Failure) -> None:
+    job = claim.delivery
+    warn("%s %s failed: %s", job.stream, job.entry_id, failure.summary)
+    nack = Ack(job.entry_id, job.receipt, mode, failure.reason)
+    await claim.claims.settle(claim, nack, must_wait=False)
     claim.is_nacked = True
 
 
-class _NoteFailure(TaskiqMiddleware):
-    """Keeps a job's failure for the broker's nack.
+class _NoteOutcome(TaskiqMiddleware):
+    """Keeps a job's outcome for the broker's ack or nack.
 
     It is added first. So its pre_execute() runs before any middleware that may raise,
     and its on_error() after any retry middleware.
@@ -259,6 +242,10 @@ class _NoteFailure(TaskiqMiddleware):
     def pre_execute(self, message: Any) -> Any:
         self._broker._watch(message.task_id)
         return message
+
+    def post_execute(self, message: Any, result: Any) -> None:  # noqa: ARG002
+        if claim := _claim.get():
+            claim.has_run = True
 
     def on_error(self, _message: Any, result: Any, exception: BaseException) -> None:
         claim = _claim.get()

@@ -1,0 +1,2 @@
+"""When the task worker and the taskiq broker claim jobs beyond their free slots. Start
+at ``count.py``."""
