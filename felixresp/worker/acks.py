@@ -9,7 +9,6 @@ from typing import Any, Literal
 
 from felixresp.client.round_trips import fields_of
 from felixresp.worker.client import (
-    Client,
     Command,
     RedisError,
     ResponseError,
@@ -18,6 +17,7 @@ from felixresp.worker.client import (
 from felixresp.worker.consumer import POLL_GRACE_S, Consumer, ReplyLost, nack_command
 from felixresp.worker.failures import warn
 from felixresp.worker.unsent import LINGER_S, Unsent
+from felixresp.worker.unstarted import FallbackClient, unstarted_nack
 
 # How long a stopping worker waits for the server. Docker kills it after 10 seconds.
 SETTLE_GRACE_S = 5.0
@@ -30,7 +30,7 @@ class Ack:
 
     entry_id: str
     receipt: str
-    mode: Literal["ACK", "FAIL", "FATAL", "SILENT"] = "ACK"
+    mode: Literal["ACK", "FAIL", "FATAL", "UNSTARTED"] = "ACK"
     reason: bytes | None = None
     # Whether an ack still finishes the job after its claim has ended. The work is done
     # then too, but the job's own code may have ended the claim with a nack.
@@ -47,7 +47,7 @@ class Acks:
 
     def __init__(
         self,
-        client: Client,
+        client: FallbackClient,
         consumer: Consumer,
         on_sent: Callable[[list[Ack]], None],
         linger_s: float = LINGER_S,
@@ -119,6 +119,8 @@ class Acks:
                 acked.append(
                     one.entry_id if one.after_claim == "always" else one.receipt
                 )
+            elif one.mode == "UNSTARTED":
+                commands.append(unstarted_nack(stream, group, one.receipt))
             else:
                 reason = ("REASON", one.reason) if one.reason else ()
                 commands.append(

@@ -193,10 +193,11 @@ def test_a_job_that_comes_after_the_stop_is_given_back(
     until(lambda: client.info("clients")["blocked_clients"])
 
     worker.stop()
-    client.xadd("jobs", {"n": 1})
+    id_ = client.xadd("jobs", {"n": 1})
     thread.join()
 
     assert seen == []
+    assert fields(client.execute_command("XEXPLAIN jobs workers", id_))["history"] == []
     reply: Any = client.execute_command("XPOLL jobs workers other")
     assert fields(reply[0][2])["attempts"] == 1
 

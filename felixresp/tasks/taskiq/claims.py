@@ -36,6 +36,7 @@ from felixresp.worker.acks import SETTLE_GRACE_S, Ack, Acks
 from felixresp.worker.client import Client, Command, Stopped
 from felixresp.worker.consumer import Consumer
 from felixresp.worker.failures import Failure
+from felixresp.worker.unstarted import FallbackClient
 
 GROUP = "taskiq"  # As in taskiq's RedisStreamBroker, whose jobs this broker also runs.
 _OUTAGE_MAX_S = 60.0  # After a stop, the jobs wait this long for the server.
@@ -73,7 +74,7 @@ class Claims:
         max_attempts: int,
         set_up: Callable[[Client], Awaitable[None]],
     ) -> None:
-        self._client = Client(url, self._gives_up, outage_max_s=math.inf)
+        self._client = FallbackClient(url, self._gives_up, outage_max_s=math.inf)
         self._consumer = Consumer(
             self._client,
             stream,
@@ -301,7 +302,7 @@ class Claims:
 
     def _return(self, claims: list[Claim]) -> None:
         for claim in claims:
-            nack = Ack(claim.delivery.entry_id, claim.delivery.receipt, "SILENT")
+            nack = Ack(claim.delivery.entry_id, claim.delivery.receipt, "UNSTARTED")
             self._unsettled[nack] = claim, None
             self._acks.unsent.add(nack)
             self._acks.unsent.hurry()

@@ -180,9 +180,11 @@ def test_jobs_behind_a_slow_one_return(server, client, monkeypatch, blocks_loop)
 
     def check():
         until(lambda: shop.held() == 1)
-        return shop.attempts_returned()
+        returned = shop.pending()[1]["message_id"]
+        report = fields(client.execute_command("XEXPLAIN taskiq taskiq", returned))
+        return shop.attempts_returned(), report["history"]
 
-    assert shop.run_until_slow_job(check) == {0}
+    assert shop.run_until_slow_job(check) == ({0}, [])
     assert shop.starts == list(range(JOBS))
 
 
