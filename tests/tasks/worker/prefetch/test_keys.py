@@ -56,7 +56,7 @@ def test_the_limit_is_for_all_queues_together_and_counts_unsent_acks(backlog):
         add_keyed(WARM_UP + ["hang"] * 300, queue)
     never_alone = (
         "from felixresp.tasks.worker.claims import settlements\n"
-        "settlements._LINGER_S = 1000"
+        "settlements.LINGER_S = 1000"
     )
     backlog.start(before=never_alone)
     until(lambda: backlog.starts().count("hang") == SLOTS)
