@@ -32,10 +32,10 @@ class Ack:
     receipt: str
     mode: Literal["ACK", "FAIL", "FATAL", "UNSTARTED"] = "ACK"
     reason: bytes | None = None
-    # Whether an ack still finishes the job after its claim has ended. The work is done
-    # then too, but the job's own code may have ended the claim with a nack.
+    # An ack may still finish the job after its claim has ended, since the work is done.
+    # But the job's own code may have ended the claim with a nack.
     after_claim: Literal["always", "unless nacked", "never"] = "always"
-    error: Exception | None = None  # Why the server has not taken it.
+    error: Exception | None = None  # This is set if the server has not taken the ack.
 
 
 class Acks:
@@ -58,7 +58,7 @@ class Acks:
 
         self.unsent: Unsent[Ack] = Unsent(linger_s)
         self._sending = asyncio.Lock()
-        # The jobs that were acked by ID since the last poll began, because their claims
+        # These jobs were acked by ID since the last poll began, because their claims
         # had expired. That poll may have brought them again.
         self.acked_late: set[str] = set()
 

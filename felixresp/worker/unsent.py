@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 
-LINGER_S = 0.008  # How long an ack usually waits to share a poll's round trip.
+LINGER_S = 0.008  # An ack usually waits this long to share a poll's round trip.
 
 
 class Unsent[T]:

@@ -32,7 +32,7 @@ from felixresp.tasks.prefetch.count import (
     are_few,
 )
 from felixresp.tasks.prefetch.limits import has_limits, read_limits
-from felixresp.worker.acks import SETTLE_GRACE_S, Ack, Acks
+from felixresp.worker.acks import Ack, Acks
 from felixresp.worker.client import Client, Command, Stopped
 from felixresp.worker.consumer import Consumer
 from felixresp.worker.failures import Failure
@@ -40,6 +40,9 @@ from felixresp.worker.unstarted import FallbackClient
 
 GROUP = "taskiq"  # As in taskiq's RedisStreamBroker, whose jobs this broker also runs.
 _OUTAGE_MAX_S = 60.0  # After a stop, the jobs wait this long for the server.
+# A busy event loop may need longer than WAIT_MAX_S to take any job. So if taskiq has
+# missed a poll's jobs, the next poll claims only one, which waits this long.
+_PATIENCE_S = 20.0
 _CHECK_S = 0.01
 _WAKE_S = 0.5
 # Acks wait this long for the next poll. A poll's jobs take up to twice SHORT_S in all.
@@ -52,7 +55,8 @@ class Claim:
 
     claims: Claims
     delivery: Delivery
-    since: float  # When the poll's reply came.
+    claimed_at: float
+    late_at: float  # The job returns to its queue unless taskiq has taken it by then.
     task_id: str = ""
     failure: Failure | None = None
     has_run: bool = False
@@ -90,15 +94,15 @@ class Claims:
         self._unlimited = {"key-field": "", "max-attempts": str(max_attempts)}
         self._is_limited: bool | None = None
 
-        # By entry ID, until the job is settled or taskiq has discarded it.
+        # A job stays here, by its entry ID, until it is settled or taskiq discards it.
         self._held: WeakValueDictionary[str, Claim] = WeakValueDictionary()
         self._unsettled: dict[Ack, tuple[Claim, Future[None] | None]] = {}
-        self._waiting: deque[Claim] = deque()  # The jobs that taskiq has not taken.
-        self._last_taken_since: float | None = None
-        # For each job, the time from its claim to its return, or until taskiq asked for
-        # the next one.
+        self._waiting: deque[Claim] = deque()  # taskiq has not taken these jobs.
+        self._last_claimed_at: float | None = None
+        # A job is held from its claim until it returns, or taskiq asks for the next.
         self._held_s: deque[float] = deque()
         self._request: Future[None] | None = None  # taskiq waits for a job.
+        self._has_missed_jobs = False  # They were late before taskiq could take one.
 
         self._is_stopping = False
         self._is_closing = False
@@ -117,9 +121,10 @@ class Claims:
 
         Raises ResponseError if the server refuses a poll.
         """
-        if self._last_taken_since is not None:
-            self._held_s.append(time.monotonic() - self._last_taken_since)
+        if self._last_claimed_at is not None:
+            self._held_s.append(time.monotonic() - self._last_claimed_at)
 
+        self._has_missed_jobs = False
         while not (claim := self._pop_waiting()):
             request = self._request = _uncancellable_future()
             if self._error:
@@ -128,8 +133,9 @@ class Claims:
                 return None
             self._loop.call_soon_threadsafe(self._changed.set)
             await _wait_for(request)
+            self._has_missed_jobs = True
 
-        self._last_taken_since = claim.since
+        self._last_claimed_at = claim.claimed_at
         return claim
 
     async def settle(self, claim: Claim, ack: Ack, *, must_wait: bool) -> None:
@@ -151,10 +157,8 @@ class Claims:
     async def stop(self) -> None:
         """Return the waiting jobs, and send the acks so far. Others may follow."""
         self._begin_stop()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(SETTLE_GRACE_S):
-                while self._waiting or self._unsettled:
-                    await asyncio.sleep(_CHECK_S)
+        while (self._waiting or self._unsettled) and not self.ended.done():
+            await asyncio.sleep(_CHECK_S)
 
     async def close(self) -> None:
         """End the thread, although taskiq may have jobs that it has not settled."""
@@ -166,7 +170,7 @@ class Claims:
         """Take the oldest job, unless it is late: after a freeze of the process, its
         claim may have expired."""
         try:
-            is_late = _seconds_left(self._waiting[0]) <= 0
+            is_late = self._waiting[0].late_at <= time.monotonic()
             return None if is_late else self._waiting.popleft()
         except IndexError:
             return None
@@ -237,7 +241,7 @@ class Claims:
         while self._held_s:
             prefetch.note_end(self._held_s.popleft())
 
-        count = 1 + prefetch.count
+        count = 1 if self._has_missed_jobs else 1 + prefetch.count
         claims = await self._claim(count, block=not unsent.expects_poll)
         if self._is_stopping:
             self._return(claims)
@@ -253,6 +257,7 @@ class Claims:
             self._return(claims[1:])
             del claims[1:]
         self._waiting += claims
+        self._answer_request()
 
     async def _claim(self, count: int, *, block: bool) -> list[Claim]:
         self._is_limited = None
@@ -261,8 +266,9 @@ class Claims:
         )
 
         stream, now = self._consumer.stream, time.monotonic()
+        late_at = now + (_PATIENCE_S if self._has_missed_jobs else WAIT_MAX_S)
         claims = [
-            Claim(self, Delivery.read(stream, stream, entry), now)
+            Claim(self, Delivery.read(stream, stream, entry), now, late_at)
             for entry in entries or ()
         ]
         self._held.update({claim.delivery.entry_id: claim for claim in claims})
@@ -285,7 +291,7 @@ class Claims:
 
     def _seconds_until_late(self) -> float | None:
         with suppress(IndexError):  # taskiq may take the jobs at any time.
-            return _seconds_left(self._waiting[0])
+            return self._waiting[0].late_at - time.monotonic()
         return None
 
     def _return_if_late(self) -> None:
@@ -321,11 +327,6 @@ async def _wait_for(future: Future[None]) -> None:
     waiting = asyncio.wrap_future(future)
     while not waiting.done():
         await asyncio.wait([waiting], timeout=_WAKE_S)
-
-
-def _seconds_left(claim: Claim) -> float:
-    """Return how much longer a job may wait for taskiq."""
-    return claim.since + WAIT_MAX_S - time.monotonic()
 
 
 def _uncancellable_future() -> Future[None]:

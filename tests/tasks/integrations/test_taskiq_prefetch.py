@@ -7,11 +7,14 @@ import threading
 from contextlib import asynccontextmanager, suppress
 
 import pytest
+import redis
 from taskiq.receiver import Receiver
 
 from felixresp.tasks.prefetch import count
 from felixresp.tasks.taskiq import FelixrespBroker, claims
+from felixresp.worker import acks
 from felixresp.worker import client as connections
+from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, Deadline, until
 from tests.worker.running import fields
 
@@ -246,6 +249,41 @@ def test_an_ack_before_the_task_has_reached_the_server(server, client):
     asyncio.run(main())
 
     assert lengths == list(reversed(range(30)))
+
+
+def test_a_busy_event_loop_still_gets_jobs(server, client, monkeypatch):
+    """Each job is late before the loop can take it."""
+    monkeypatch.setattr(claims, "WAIT_MAX_S", 0)
+    shop = Shop(server, client)
+
+    shop.run_until_slow_job(lambda: None)
+
+    assert shop.starts == list(range(JOBS))
+
+
+@pytest.mark.slow
+def test_a_stop_waits_for_the_server_with_the_acks(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(acks, "SETTLE_GRACE_S", 0)
+    monkeypatch.setattr(connections, "_RETRY_S", 0.02)
+
+    async def main(old):
+        broker = FelixrespBroker(old.url)
+        await fill(broker.task(task_name="job")(lambda _: None), 1)
+        jobs = broker.listen()
+        job = await anext(jobs)
+
+        old.terminate()
+        await asyncio.create_task(Receiver(broker).callback(job))
+        stopping = asyncio.create_task(jobs.aclose())
+        await asyncio.to_thread(until, lambda: "unavailable" in caplog.text)
+        with await asyncio.to_thread(ServerProcess.start, tmp_path, port=old.port):
+            await stopping
+            with redis.Redis.from_url(old.url, decode_responses=True) as client:
+                assert unfinished(client) == 0
+            await broker.shutdown()
+
+    with ServerProcess.start(tmp_path) as old:
+        asyncio.run(asyncio.wait_for(main(old), WAIT_S))
 
 
 def test_a_refused_poll_ends_the_worker_and_its_thread(server, client):
