@@ -52,6 +52,8 @@ class Deliveries:
         # While this returns True, the worker fetches no tasks. Isolation replaces it.
         self.is_paused: Callable[[], bool] = lambda: False
         self._held: dict[tuple[str, str], Delivery] = {}  # By queue and entry ID.
+        # The tasks that were running at the last reconnect.
+        self._carried_over: list[Delivery] = []
         self._lock = threading.RLock()  # Never held during a request.
         self._heartbeat = heartbeat
         # Whether a request has met an outage since the last poll's reply.
@@ -62,6 +64,7 @@ class Deliveries:
         """Use this channel from now on, at the worker's start or after a reconnect."""
         self._streams = channel.streams
         self._is_in_outage = False
+        self._carried_over = list(self._held.values())
         self._timeout_s = channel.heartbeat_timeout
         self._heartbeat.key_prefix = channel.global_keyprefix
         hold_max_s = self._streams.own_setting("follow-max-ms") / 1000
@@ -119,6 +122,11 @@ class Deliveries:
     @property
     def any_submitted(self) -> bool:
         return any(one.is_submitted for one in list(self._held.values()))
+
+    def count_carried_over(self) -> int:
+        """Return how many of the tasks that earlier channels delivered still run."""
+        self._carried_over = [one for one in self._carried_over if not one.is_settled]
+        return len(self._carried_over)
 
     def unstarted_requests(self) -> list[Any]:
         held = [one for one in list(self._held.values()) if not one.is_started]

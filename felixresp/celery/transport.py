@@ -35,7 +35,7 @@ from felixresp.celery.streams import Streams, consumer_name, is_missing
 from felixresp.worker.client import is_full, with_tls_defaults
 
 _POLL_COUNT_MAX = 100
-_PAUSED_WAIT_S = 0.05
+_SHORT_WAIT_S = 0.05
 # How long a publish waits for a shard that is down: as long as for a silent server.
 _PUBLISH_WAIT_S = 30.0
 _PUBLISH_PAUSE_S = 0.25
@@ -48,6 +48,19 @@ _REJECTED = (
 
 class QoS(virtual.QoS):
     """Settles claims in the server."""
+
+    def can_consume(self) -> bool:
+        return self.can_consume_max_estimate() != 0
+
+    def can_consume_max_estimate(self) -> int | None:
+        """Return how many more tasks may be claimed, or None for any number.
+
+        A task from before a reconnect counts too, though this channel has not seen it.
+        """
+        free: int | None = super().can_consume_max_estimate()
+        if free and self.channel.deliveries:
+            free = max(free - int(self.channel.deliveries.count_carried_over()), 0)
+        return free
 
     def ack(self, delivery_tag: Claim | str) -> None:
         failure = getattr(self._delivered.get(delivery_tag), "failure", "")
@@ -417,14 +430,14 @@ class Transport(redis.Transport):
         """Wait for messages, but briefly in a pause or while all slots are full.
 
         Nothing wakes a gevent worker whose slots are full when a task ends. So the wait
-        is cut to about a quarter of the time since the last delivery.
+        is short, and at most about a quarter of the time since the last delivery.
         """
         for channel in self.channels:
             if timeout and channel.is_paused:
-                timeout = min(timeout, _PAUSED_WAIT_S)
+                timeout = min(timeout, _SHORT_WAIT_S)
             if timeout and not channel.qos.can_consume():
                 age_s = time.monotonic() - channel.delivered_at
-                timeout = min(timeout, 0.002 + age_s / 4)
+                timeout = min(timeout, 0.002 + age_s / 4, _SHORT_WAIT_S)
         return super().drain_events(connection, timeout)
 
 

@@ -19,6 +19,7 @@ from tests.support.server_process import HOST, environment
 from tests.support.waiting import until
 
 ALONE = "--without-mingle", "--without-gossip", "--without-heartbeat"
+PREFETCHING = "--prefetch-multiplier=4"  # Celery's own default.
 # So that a test need not wait 5 seconds.
 SHORT_GRACE = {"disconnect-grace-ms": 200, "visibility-timeout-ms": 200}
 _numbers = count()

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from celery import Celery, Task
 from celery.exceptions import Reject
+from celery.signals import celeryd_after_setup
 from celery.worker.control import control_command
 from kombu import Message, Queue
 
@@ -120,3 +121,11 @@ def sum_up(numbers):
 
 if "SHOP" in os.environ:
     app = create(*json.loads(os.environ["SHOP"]))
+
+    @celeryd_after_setup.connect
+    def register_late(**_):
+        """This signal comes after worker_init."""
+
+        @app.task(name="crash_registered_late")
+        def crash_registered_late(name):
+            app.tasks["crash"](name)

@@ -15,18 +15,20 @@ from kombu.transport.redis import Channel
 
 from felixresp.celery import configure
 from felixresp.celery.kombu_check import TESTED, check_kombu
+from felixresp.celery.tasks import fit_tasks
 from felixresp.celery.worker import prepare_worker
 from tests.celery.shop import sum_up
 from tests.support.extras import advice_for
 from tests.support.repository import ROOT
 
 EARLY = {"task_acks_late": False}
+REJECTS = {"reject_on_worker_lost": True}
 
 
 def flags(app, **options):
     task = app.task(sum_up, name="task", shared=False, **options)
     on_failure = getattr(task, "acks_on_failure", task.acks_on_failure_or_timeout)
-    return task.acks_late, task.reject_on_worker_lost, on_failure
+    return task.acks_late, on_failure, app.conf.worker_prefetch_multiplier
 
 
 @pytest.mark.parametrize("is_loaded", [False, True])
@@ -37,18 +39,36 @@ def test_configure_sets_defaults_without_a_deprecation_warning(is_loaded):
 
     configure(app)
 
-    assert flags(app) == (True, True, False)
+    assert flags(app) == (True, False, 1)
 
 
-@pytest.mark.parametrize("namespace", [None, "CELERY"])
-def test_the_applications_own_settings_have_precedence(namespace):
+@pytest.mark.parametrize(
+    ("acks_late", "multiplier", "namespace"),
+    [
+        ("task_acks_late", "worker_prefetch_multiplier", None),
+        ("CELERY_ACKS_LATE", "CELERYD_PREFETCH_MULTIPLIER", None),
+        ("CELERY_TASK_ACKS_LATE", "CELERY_WORKER_PREFETCH_MULTIPLIER", "CELERY"),
+    ],
+)
+def test_the_applications_own_settings_have_precedence(
+    acks_late, multiplier, namespace
+):
     app = Celery(set_as_current=False)
-    name = "CELERY_TASK_ACKS_LATE" if namespace else "task_acks_late"
+    settings = SimpleNamespace(**{acks_late: False, multiplier: 8})
 
     configure(app)
-    app.config_from_object(SimpleNamespace(**{name: False}), namespace=namespace)
+    app.config_from_object(settings, namespace=namespace)
 
-    assert flags(app, acks_on_failure_or_timeout=True) == (False, True, True)
+    assert flags(app, acks_on_failure_or_timeout=True) == (False, True, 8)
+
+
+def test_an_application_with_old_names_gets_the_defaults_too():
+    app = Celery(set_as_current=False)
+
+    configure(app)
+    app.config_from_object(SimpleNamespace(BROKER_URL="felixresp://a"))
+
+    assert flags(app) == (True, False, 1)
 
 
 @pytest.mark.parametrize(
@@ -67,7 +87,7 @@ def test_another_broker_gets_only_late_acks(settings, is_ours):
 
     app.conf.update(settings)
 
-    assert flags(app) == ((True, True, False) if is_ours else (True, None, True))
+    assert flags(app) == ((True, False, 1) if is_ours else (True, True, 4))
     assert "task_acks_late" in app.conf.humanize(with_defaults=True)
 
 
@@ -131,6 +151,58 @@ def test_a_worker_refuses_to_start_without_a_choice_of_acks(shop, settings):
 
     with pytest.raises(SystemExit, match=r"such as task: call felixresp\.celery\.conf"):
         TestWorkController(app=app, pool="solo")
+
+
+def fitted_consumer(app):
+    """Return a stand-in for Celery's consumer, which has read the tasks once."""
+    consumer = SimpleNamespace(
+        app=app, connection=app.connection_for_read(), update_strategies=lambda: None
+    )
+    fit_tasks(consumer)
+    consumer.update_strategies()
+    return consumer
+
+
+@pytest.mark.parametrize(
+    ("settings", "namespace", "options", "runs_again"),
+    [
+        ({"task_acks_late": True}, None, {}, True),
+        ({}, None, {"acks_late": True}, True),
+        ({}, None, {"reject_on_worker_lost": False}, False),
+        ({"task_reject_on_worker_lost": False}, None, {}, False),
+        ({"CELERY_REJECT_ON_WORKER_LOST": False}, None, {}, False),
+        ({"CELERY_TASK_REJECT_ON_WORKER_LOST": False}, "CELERY", {}, False),
+        ({"task_reject_on_worker_lost": False}, None, REJECTS, True),
+    ],
+)
+def test_a_killed_task_is_rejected_unless_the_application_refuses(
+    shop, settings, namespace, options, runs_again
+):
+    app = application(shop, settings, namespace, **options)
+
+    fitted_consumer(app)
+
+    assert app.tasks["task"].reject_on_worker_lost is runs_again
+
+
+def test_a_refusal_counts_also_after_the_task_has_read_its_settings(shop):
+    app = application(shop, {})
+    task = app.tasks["task"]
+    app.conf.task_reject_on_worker_lost = False
+
+    fitted_consumer(app)
+
+    assert task.reject_on_worker_lost is False
+
+
+def test_a_killed_task_is_not_rejected_after_a_switch_to_another_broker(shop):
+    app = application(shop, {})
+    consumer = fitted_consumer(app)
+
+    consumer.connection = app.connection_for_read("memory://")
+    consumer.update_strategies()
+
+    assert app.tasks["task"].reject_on_worker_lost is False
 
 
 def test_a_worker_warns_of_a_password_that_ends_in_a_newline(shop, caplog):

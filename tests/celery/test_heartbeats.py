@@ -10,7 +10,7 @@ import pytest
 
 from felixresp.celery.entries import Claim
 from felixresp.celery.heartbeat import Heartbeat
-from tests.celery.running import ALONE, Shop
+from tests.celery.running import ALONE, PREFETCHING, Shop
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
@@ -45,7 +45,7 @@ def test_a_thawed_worker_does_not_start_what_another_has_taken(shop, pool):
     shop.send("hold", "running")
     for _ in range(3):
         shop.send("note", "prefetched")
-    worker = shop.worker(*ALONE, f"--pool={pool}", options=SHORT_TIMEOUT)
+    worker = shop.worker(*ALONE, PREFETCHING, f"--pool={pool}", options=SHORT_TIMEOUT)
     until(shop.starts)
 
     worker.process.send_signal(signal.SIGSTOP)
@@ -127,7 +127,7 @@ def test_without_xextend_claims_follow_the_connection(shop, server):
     url = f"felixresp://old:old@{HOST}:{proxy.port}"
     shop.send("hold", "running")
     shop.send("note", "prefetched")
-    shop.worker(*ALONE, broker_url=url, options={"heartbeat_timeout": 0.2})
+    shop.worker(*ALONE, PREFETCHING, broker_url=url, options={"heartbeat_timeout": 0.2})
 
     until(lambda: len(refused) > 20)  # Five times the timeout.
     assert [job["attempts"] for job in shop.jobs("RUNNING")] == [1, 1]

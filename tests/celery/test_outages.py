@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.celery.running import ALONE, Shop
+from tests.celery.running import ALONE, PREFETCHING, Shop
 from tests.shards.nodes import Node, key_in
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import new_database, store_flags
@@ -42,7 +42,7 @@ def test_a_restart(tmp_path, pool, end):
             return shop.enter_context(ServerProcess.start(tmp_path / "data", port=port))
 
         server = start()
-        shop.worker(*ALONE, f"--pool={pool}")
+        shop.worker(*ALONE, PREFETCHING, f"--pool={pool}")
 
         through_an_outage(shop, "task", lambda: (getattr(server, end)(), start()))
 

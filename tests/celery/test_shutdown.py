@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from tests.celery.running import ALONE
+from tests.celery.running import ALONE, PREFETCHING
 from tests.support.waiting import WAIT_S, until
 
 pytestmark = pytest.mark.slow
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 def test_a_warm_shutdown_finishes_one_task_and_gives_back_the_others(shop):
     shop.send("hold", "running")
     shop.send("note", "prefetched")
-    worker = shop.worker(*ALONE, "-ldebug")
+    worker = shop.worker(*ALONE, PREFETCHING, "-ldebug")
     until(lambda: shop.starts("running"))
 
     worker.process.terminate()
@@ -68,7 +68,7 @@ def test_a_warm_shutdown_acks_a_task_that_was_on_its_way_to_a_process(shop, size
 def test_a_warm_shutdown_of_a_busy_worker_leaves_only_what_has_not_run(shop, pool):
     for number in range(500):
         shop.send("note", number)
-    worker = shop.worker(*ALONE, "-c4", f"--pool={pool}")
+    worker = shop.worker(*ALONE, PREFETCHING, "-c4", f"--pool={pool}")
     until(lambda: len(shop.starts()) > 20)
 
     worker.process.terminate()
@@ -92,7 +92,7 @@ def test_a_shutdown_gives_back_the_rest_of_a_batch(shop, pool, how, stopping):
     shop.send("hold_the_gil", "next", 1)  # The pool may have taken it already.
     for _ in range(10):
         shop.send("note", "prefetched")
-    worker = shop.worker(*ALONE, f"--pool={pool}", "-ldebug")
+    worker = shop.worker(*ALONE, PREFETCHING, f"--pool={pool}", "-ldebug")
     until(shop.starts)
 
     worker.process.send_signal(how)

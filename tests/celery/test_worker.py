@@ -13,7 +13,7 @@ from celery import chord
 from kombu.exceptions import OperationalError
 
 from felixresp.tools.queries.reports.task_stats import read_tasks
-from tests.celery.running import ALONE, SHORT_GRACE, Shop
+from tests.celery.running import ALONE, PREFETCHING, SHORT_GRACE, Shop
 from tests.support.server_process import HOST, free_port
 from tests.support.waiting import WAIT_S, until
 from tests.tools.web.reader import Reader
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
 def test_a_task_is_held_until_its_worker_is_killed(shop, pool):
-    flags = *ALONE, f"--pool={pool}"
+    flags = *ALONE, PREFETCHING, f"--pool={pool}"
     first = shop.worker(*flags, options={"visibility_timeout": 0.1})
     shop.send("hold_the_gil", "long", 1)
     shop.until_idle()
@@ -46,7 +46,7 @@ def test_a_task_is_held_until_its_worker_is_killed(shop, pool):
 
 
 def test_threads_do_not_idle_at_the_prefetch_limit_also_after_a_reconnect(shop):
-    shop.worker(*ALONE, "--pool=threads", "--prefetch-multiplier=1")
+    shop.worker(*ALONE, "--pool=threads")
 
     for _ in range(2):
         for number in range(100):
@@ -78,7 +78,7 @@ def test_gevent_exits_if_sigquit_interrupts_an_ack_in_a_full_pool(shop):
     shop.send("quit_at_ack")
     shop.send("hold", "waits for the slot")
 
-    worker = shop.worker(*ALONE, "--pool=gevent")
+    worker = shop.worker(*ALONE, PREFETCHING, "--pool=gevent")
     worker.process.wait(WAIT_S)
 
     until(lambda: not shop.group()["claimed"])
@@ -94,6 +94,36 @@ def test_without_a_choice_of_acks_the_worker_exits_and_takes_no_task(shop, tmp_p
     assert "call felixresp.celery.configure(app)" in worker.log.splitlines()[-1]
     assert "call felixresp.celery.configure(app)" in (tmp_path / "own.log").read_text()
     assert shop.group()["lag"] == 1
+
+
+@pytest.mark.parametrize("task", ["crash", "crash_registered_late"])
+def test_with_late_acks_alone_a_killed_task_runs_until_it_is_dead(shop, task):
+    shop.app.send_task(task, ["crash"])
+    grace = SHORT_GRACE | {"max-attempts": 2}
+
+    shop.worker(*ALONE, grace=grace, configure=False, task_acks_late=True)
+
+    shop.until_idle()
+    assert shop.starts("crash") == 2
+    (letter,) = shop.dead_letters()
+    assert "WorkerLostError" in letter["reason"].splitlines()[0]
+
+
+@pytest.mark.parametrize(
+    "choice",
+    [
+        {"task_acks_late": True, "task_reject_on_worker_lost": False},
+        {"task_acks_late": False},
+    ],
+)
+def test_a_killed_task_runs_once_if_the_application_has_chosen_so(shop, choice):
+    shop.send("crash", "crash")
+
+    worker = shop.worker(*ALONE, configure=False, **choice)
+
+    until(lambda: "WorkerLostError" in worker.log)
+    shop.until_idle()
+    assert (shop.starts(), shop.dead_letters()) == (["crash"], [])
 
 
 def test_with_early_acks_and_without_prefetch_the_worker_takes_one(shop):
@@ -138,7 +168,7 @@ def test_a_task_that_kills_its_worker_is_the_only_dead_letter(shop, server):
 
     def start():
         grace = SHORT_GRACE | {"max-attempts": 2}
-        return shop.worker(*ALONE, "-c2", grace=grace, **backend)
+        return shop.worker(*ALONE, PREFETCHING, "-c2", grace=grace, **backend)
 
     for _ in range(2):
         assert start().process.wait(WAIT_S) == -signal.SIGKILL
@@ -170,7 +200,7 @@ def test_a_worker_holds_no_other_task_in_its_pause(shop, pool):
         for id_, attempts in zip(ids, tasks.values(), strict=True)
     ]
     shop.client.execute_command(*nacks[0])
-    worker = shop.worker(*ALONE, f"--pool={pool}")
+    worker = shop.worker(*ALONE, PREFETCHING, f"--pool={pool}")
     until(lambda: shop.starts("running"))
     with shop.client.pipeline() as together:
         for nack in nacks[1:]:

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from itertools import count
 
 from tests.celery.events.outcomes import OTHERS, Outcome, Task
-from tests.celery.running import ALONE, Shop
+from tests.celery.running import ALONE, PREFETCHING, Shop
 from tests.support.waiting import until
 
 # How many tasks a busy worker logs as received. gevent and solo block at the last one.
@@ -50,7 +50,7 @@ class Cell(ExitStack):
     def worker(self, *servers):
         url = self.broker.url(*servers or [self.broker.primary])
         flags = f"--pool={self.pool}", f"--hostname=worker{next(self._numbers)}"
-        words = "worker", "-c1", "-linfo", *ALONE, *flags
+        words = "worker", "-c1", "-linfo", *ALONE, PREFETCHING, *flags
         return self.shop.start(*words, broker_url=url)
 
     def busy_worker(self, *servers):

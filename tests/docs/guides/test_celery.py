@@ -227,7 +227,7 @@ def test_tls_with_a_client_certificate(shop, names):
 def test_a_configuration_module_does_what_configure_does(code, names):
     module = {}
     exec(code("Configure an application that is not yours"), module)
-    settings = [name for name in module if name.startswith("task_")]
+    settings = [name for name in module if name.startswith(("task_", "worker_"))]
 
     with Celery(config_source=module) as app:
         app.send_task("shop.count", ["a.txt"])
