@@ -39,6 +39,7 @@ class Delivery:
     is_submitted: bool = False  # The task was passed to Celery's pool.
     is_started: bool = False
     is_settled: bool = False
+    may_share_ack: bool = False  # Its ack may go with the next poll.
     # Celery's Request. The reference is weak, since the Request refers to this
     # delivery.
     request: ref[Any] | None = None
@@ -79,10 +80,15 @@ class Deliveries:
         keep the tasks that the poll delivers.
         """
         for queue in queues:
-            if self._announced.get(queue) != consumer:
-                with suppress(ResponseError):
-                    self._streams.heartbeat(queue, consumer, self._timeout_s)
-                self._announced[queue] = consumer
+            previous = self._announced.get(queue)
+            if previous == consumer:
+                continue
+
+            with suppress(ResponseError):
+                self._streams.heartbeat(queue, consumer, self._timeout_s)
+            self._announced[queue] = consumer
+            if previous is not None:  # Its connection may have closed during a poll.
+                self._heartbeat.retire(queue, previous)
 
     def receive(self, entries: list[Entry], polled_at: float) -> list[Entry]:
         """Hold a poll's entries, and return those that were not held already."""
@@ -185,6 +191,11 @@ class Deliveries:
         delivery = self._remove(tag)
         claim = delivery.claim if delivery else tag
         self._settle(claim, *self._streams.ack_commands(claim, failure))
+
+    def forget(self, tag: Claim) -> None:
+        """Stop holding a task whose ack has gone with a poll, and was answered."""
+        if delivery := self._remove(tag):
+            self._heartbeat.release(delivery.claim)
 
     def nack(self, tag: Claim, mode: str, reason: str | bytes = "") -> None:
         self._nack(self._remove(tag), tag, mode, reason)

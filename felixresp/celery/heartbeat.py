@@ -72,6 +72,14 @@ class Heartbeat:
         with self._lock:
             self._send((*self._call("settle", claim), command, is_silent))
 
+    def retire(self, queue: str, consumer: str) -> None:
+        """Give back what this consumer has claimed, but the worker has never received.
+
+        The consumer must not poll again.
+        """
+        with self._lock:
+            self._send(("retire", self.key_prefix + queue, consumer))
+
     def stop(self) -> None:
         """End the heartbeat process, after a wait for its remaining acks."""
         with self._lock:

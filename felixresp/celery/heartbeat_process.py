@@ -32,6 +32,7 @@ RETRY_S = 0.25
 _INTERVAL_S = 1.0
 _LINGER_S = 10  # A connection without claims stays open for the next ones.
 _SETTLE_MAX = 100  # The most acks and nacks that are sent between two heartbeats.
+POLL_COUNT_MAX = 100  # The most tasks that one poll claims.
 _NO_ENTRY = f"{2**63}-0"
 # After a failover, the new primary keeps a claim for up to 15 s without a heartbeat. So
 # the heartbeats must give up on a silent old primary well before that.
@@ -109,6 +110,11 @@ class Sender:
         queue.unsettled.append(_Unsettled(entry_id, command, is_silent))
         queue.wakeup.set()
 
+    def retire(self, key: str, consumer: str) -> None:
+        queue = self._queue(key, consumer)
+        queue.may_have_lost_poll = True
+        queue.wakeup.set()
+
     def flush(self) -> None:
         """Note that the worker has ended, and wait for its remaining acks and nacks."""
         self._ended_at = min(self._ended_at, time.monotonic())
@@ -142,14 +148,19 @@ class Sender:
                 oldest = now - self._hold_max_s
                 ids = [id_ for id_, at in queue.held_since.items() if at > oldest]
                 ids += [one.entry_id for one in queue.unsettled]
-                if ids:
+                # Read this with the IDs: once it is set, no further task is held.
+                may_have_lost_poll = queue.may_have_lost_poll
+                if ids or may_have_lost_poll:
                     used_at = now
                 elif now > used_at + _LINGER_S:
                     del self._queues[queue.key, queue.consumer]
                     break
 
-            if ids and not self._is_worker_frozen():
-                pause_s = interval_s if queue.send(ids, self._timeout_s) else RETRY_S
+            if (ids or may_have_lost_poll) and not self._is_worker_frozen():
+                is_sent = queue.send(
+                    ids, self._timeout_s, gives_back=may_have_lost_poll
+                )
+                pause_s = interval_s if is_sent else RETRY_S
         queue.disconnect()
 
     def _is_worker_frozen(self) -> bool:
@@ -174,17 +185,21 @@ class _Queue:
         self.consumer = consumer
         self.held_since: dict[str, float] = {}  # By entry ID.
         self.unsettled: deque[_Unsettled] = deque()
+        self.may_have_lost_poll = False
         self.wakeup = threading.Event()
         self._servers = deque(servers)
         self._connection: Any = None
 
-    def send(self, ids: list[str], timeout_s: float) -> bool:
+    def send(self, ids: list[str], timeout_s: float, *, gives_back: bool) -> bool:
         """Send a heartbeat, then the waiting acks and nacks.
 
-        Return False if the server is unavailable.
+        With ``gives_back``, nack the consumer's tasks that are not in ``ids``. Return
+        False if the server is unavailable.
         """
         try:
             self._heartbeat(ids, timeout_s)
+            if gives_back:
+                self._give_back_all_but(ids)
             for _ in range(min(len(self.unsettled), _SETTLE_MAX)):
                 reply = self._call(self.unsettled[0].command)
                 if isinstance(reply, Exception) and is_transient(reply):
@@ -215,6 +230,22 @@ class _Queue:
                     _NO_ENTRY,
                 )
             )
+
+    def _give_back_all_but(self, ids: list[str]) -> None:
+        """Give back the tasks of a poll whose reply was lost.
+
+        If the server refuses, their claims expire, which costs each an attempt.
+        """
+        count = len(ids) + POLL_COUNT_MAX
+        pending = self._call(
+            ("XPENDING", self.key, GROUP, "-", "+", count, self.consumer)
+        )
+        if isinstance(pending, list):
+            lost = {entry_id.decode() for entry_id, *_ in pending}.difference(ids)
+            if lost:
+                nack: Command = ("XNACK", self.key, GROUP, "SILENT", "IDS", len(lost))
+                self._call((*nack, *lost, "CONSUMER", self.consumer))
+        self.may_have_lost_poll = False
 
     def _call(self, command: Command) -> Any:
         """Send a command, and return its reply.

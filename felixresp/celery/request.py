@@ -206,6 +206,9 @@ class _Request(request.Request):
         # task.
         if is_told_to_stop():
             self._on_ack = self.message.ack_log_error
+        elif self.delivery:
+            # An early ack must not wait, or a kill could repeat the task.
+            self.delivery.may_share_ack = self.task.acks_late
         return super().acknowledge()
 
     def reject(self, requeue: bool = False) -> Any:

@@ -88,7 +88,7 @@ class Streams:
         with self._lock:
             connection = self._usable_connection()
             try:
-                connection.send_packed_command([_pack(one) for one in commands])
+                connection.send_packed_command(packed(*commands))
                 return [connection.read_response() for _ in commands]
             except BaseException as error:
                 if len(commands) > 1 or not isinstance(error, ResponseError):
@@ -354,6 +354,11 @@ def consumer_name() -> str:
     Under its old name a worker would keep the claims of a reply that it never got.
     """
     return f"{socket.gethostname()[:64]}-{os.getpid()}-{os.urandom(4).hex()}"
+
+
+def packed(*commands: Command) -> list[bytes]:
+    """Return the commands in one piece, which redis-py sends in one write."""
+    return [b"".join(map(_pack, commands))]
 
 
 def is_missing(error: ResponseError) -> bool:

@@ -29,12 +29,13 @@ from felixresp.celery.entries import (
     message_of,
     words_of,
 )
+from felixresp.celery.heartbeat_process import POLL_COUNT_MAX
 from felixresp.celery.pools import is_shutting_down
 from felixresp.celery.postponed import Postponed, unless_shard_down
-from felixresp.celery.streams import Streams, consumer_name, is_missing
+from felixresp.celery.shared_acks import SharedAcks
+from felixresp.celery.streams import Streams, consumer_name, is_missing, packed
 from felixresp.worker.client import is_full, with_tls_defaults
 
-_POLL_COUNT_MAX = 100
 _SHORT_WAIT_S = 0.05
 # How long a publish waits for a shard that is down: as long as for a silent server.
 _PUBLISH_WAIT_S = 30.0
@@ -99,6 +100,7 @@ class Channel(redis.Channel):
     connection_class = connections.Connection
     connection_class_ssl = connections.SSLConnection
     deliveries: Deliveries | None = None  # Set only on a worker's channel.
+    shared_acks: SharedAcks | None = None  # Set only if the worker's pool allows it.
     group_settings: Mapping[str, object] = {}
     heartbeat_timeout: float = 30
     from_transport_options = (
@@ -153,6 +155,8 @@ class Channel(redis.Channel):
         return self.deliveries is not None and self.deliveries.is_paused()
 
     def ack_claim(self, claim: Claim, failure: str | bytes = "") -> None:
+        if self.shared_acks and not failure and self.shared_acks.add(claim):
+            return
         if self.deliveries:
             self.deliveries.ack(claim, failure)
         else:
@@ -300,7 +304,7 @@ class Channel(redis.Channel):
         if not (queues := list(filter(self._may_poll, queues))):
             return
 
-        count = min(self.qos.can_consume_max_estimate() or 1, _POLL_COUNT_MAX)
+        count = min(self.qos.can_consume_max_estimate() or 1, POLL_COUNT_MAX)
         # Celery's setting worker_disable_prefetch shows as a replaced can_consume().
         if "can_consume" in vars(self.qos):
             count = 1
@@ -308,29 +312,21 @@ class Channel(redis.Channel):
         command = self.streams.read_command(
             queues, self._consumer, count, "BLOCK", block_ms
         )
+        claims = self.shared_acks.take() if self.shared_acks else ()
+        acks = [ack for claim in claims for ack in self.streams.ack_commands(claim)]
 
         self._in_poll = connection
         self._polled_at = time.monotonic()
         # No health check: it could reconnect, and the new connection would use the old
         # consumer name and be unknown to kombu's poller.
-        connection.send_command(*command, check_health=False)
+        connection.send_packed_command(packed(*acks, command), check_health=False)
         # Take the time after the send: a task may hold the GIL for long before that,
         # and kombu drops a read that seems overdue.
         self._brpop_sent_at = time.monotonic()
 
     def _brpop_read(self, **_: Any) -> bool:
         """Read the reply of the blocking read, and deliver its tasks to Celery."""
-        try:
-            reply = self.client.connection.read_response()
-        except ResponseError as error:
-            if not is_missing(error):
-                raise
-            for queue in self.active_queues:
-                self._set_up(queue)
-            reply = None
-        finally:
-            self._in_poll = None
-
+        reply = self._read_poll_reply()
         entries = self.streams.entries(reply, self._consumer)
         if self.deliveries:
             entries = self.deliveries.receive(entries, self._polled_at)
@@ -347,6 +343,26 @@ class Channel(redis.Channel):
             for entry in entries:
                 self.nack_claim(entry.claim, "SILENT")
         return True
+
+    def _read_poll_reply(self) -> Any:
+        """Return the poll's reply. Raises Empty if only its acks are answered yet."""
+        connection = self.client.connection
+        is_blocked = False
+        try:
+            if self.shared_acks and self.shared_acks.read_replies(connection):
+                is_blocked = not (self._closing or connection.can_read())
+            if is_blocked:
+                raise Empty
+            return connection.read_response()
+        except ResponseError as error:
+            if not is_missing(error):
+                raise
+            for queue in self.active_queues:
+                self._set_up(queue)
+            return None
+        finally:
+            if not is_blocked:
+                self._in_poll = None
 
     def _deliver_entry(self, entry: Entry) -> None:
         claim = entry.claim

@@ -108,7 +108,8 @@ def test_a_draining_worker_acks_at_the_next_server_of_its_list(tmp_path):
 def test_a_task_that_celery_cancels_at_a_reconnect_runs_again(shop):
     shop.send("hold", "running")
     cancels = {"worker_cancel_long_running_tasks_on_connection_loss": True}
-    worker = shop.worker(*ALONE, "-ldebug", **cancels)
+    # Only a worker that polls notices that its connection has closed.
+    worker = shop.worker(*ALONE, PREFETCHING, "-ldebug", **cancels)
     until(lambda: shop.starts() and "Task accepted" in worker.log)
 
     shop.client.client_kill_filter(_type="normal")

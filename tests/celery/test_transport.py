@@ -146,15 +146,15 @@ def test_a_full_consumer_does_not_sleep_through_its_timeout(shop):
 def test_a_read_is_not_overdue_because_a_task_held_the_gil_before_it(shop, monkeypatch):
     connection = quick(shop)
     poll = consume(connection)
-    send, sent_at = redis.Connection.send_command, []
+    send, sent_at = redis.Connection.send_packed_command, []
 
-    def late(self, *words, **options):
-        if words[0] == "XREADGROUP":
+    def late(self, pieces, **options):
+        if b"XREADGROUP" in pieces[0]:
             time.sleep(0.01)
             sent_at.append(time.monotonic())
-        send(self, *words, **options)
+        send(self, pieces, **options)
 
-    monkeypatch.setattr(redis.Connection, "send_command", late)
+    monkeypatch.setattr(redis.Connection, "send_packed_command", late)
     poll()
 
     assert connection.default_channel._brpop_sent_at >= sent_at[-1]
