@@ -28,10 +28,12 @@ POOLS = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("eta", [None, PAST], ids=["at once", "eta"])
+@pytest.mark.parametrize("has_eta", [False, True])
 @pytest.mark.parametrize("pool", POOLS)
-def test_a_worker_claims_only_for_free_slots(shop, pool, eta):
+def test_a_worker_claims_only_for_free_slots(shop, pool, has_eta):
     flags, slots = POOLS[pool]
+    # Celery would ignore an eta from before the machine's start.
+    eta = datetime.now(UTC) if has_eta else None
     for number in range(6):
         shop.send("hold", str(number), eta=eta)
 
