@@ -1,11 +1,14 @@
 """After XNACK UNSTARTED an entry counts as never delivered, unless its job has run."""
 
 import pytest
+import redis
 
 from felixresp.engine.groups.stored.eviction import evict
 from tests.commands.driver import Driver
 from tests.simulation.scheduling.node import Node
+from tests.support.postgresql import store_flags
 from tests.support.replies import as_dict
+from tests.support.server_process import ServerProcess
 
 POLL = "XPOLL s g ann COUNT 1"
 RETURN = "XNACK s g SILENT IDS 1 {id} UNSTARTED"
@@ -181,3 +184,22 @@ def test_the_ack_of_a_delivery_that_a_crash_lost_loses_no_duplicate(tmp_path, ac
 
     assert not job.run(ack)
     assert [id_ for id_, *_ in job.run(POLL)] == [job.id]
+
+
+@pytest.mark.parametrize("end", [ServerProcess.terminate, ServerProcess.kill])
+def test_postgresql_stores_the_difference(tmp_path, database, end):
+    with ServerProcess.start(tmp_path, *store_flags(database)) as server:
+        with redis.Redis(port=server.port, protocol=2) as client:
+            client.execute_command("XGROUP CREATE s g 0 MKSTREAM")
+            for id_, nack in ("1-0", RETURN), ("2-0", SILENT):
+                client.execute_command(f"XADD s {id_} f v")
+                client.execute_command("XPOLL s g ann")
+                client.execute_command(nack.format(id=id_))
+            client.execute_command(RETURN.format(id="1-0"))
+        end(server)
+
+    with (
+        ServerProcess.start(tmp_path, *store_flags(database)) as server,
+        redis.Redis(port=server.port, protocol=2) as client,
+    ):
+        assert client.execute_command("XDELEX s UNDELIVERED g IDS 2 1-0 2-0") == [1, 2]

@@ -17,9 +17,6 @@ import os, time
 real = time.{0}
 time.{0} = lambda *clock: real(*clock) + 60 * os.path.exists("thawed")
 """
-both_clocks = pytest.mark.parametrize(
-    "clock", ["monotonic", "clock_gettime"], ids=["pause", "sleep"]
-)
 
 
 @pytest.fixture
@@ -40,7 +37,9 @@ def finish_elsewhere(client):
     client.xdel("default", *(id_ for id_, _ in client.xrange("default")))
 
 
-@both_clocks
+@pytest.mark.parametrize(
+    "clock", ["monotonic", "clock_gettime"], ids=["pause", "sleep"]
+)
 @pytest.mark.parametrize("task", [plain, coroutine], ids=["def", "async"])
 def test_a_process_that_thaws_first_starts_no_waiting_job(
     backlog, start_freezable, client, tmp_path, task, clock
@@ -62,11 +61,10 @@ def test_a_process_that_thaws_first_starts_no_waiting_job(
     assert not set(names) & set(backlog.starts())
 
 
-@both_clocks
 def test_a_job_whose_reply_waited_in_the_socket_does_not_start(
-    backlog, start_freezable, client, tmp_path, clock
+    backlog, start_freezable, client, tmp_path
 ):
-    worker = start_freezable(clock)
+    worker = start_freezable("clock_gettime")  # After a pause, the poll times out.
 
     def freeze_with_a_claim():
         worker.process.send_signal(signal.SIGCONT)
