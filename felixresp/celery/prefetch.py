@@ -14,6 +14,9 @@ from celery.signals import task_received
 
 # A task counts as due if its eta is this near, since the server's clock may be ahead.
 _CLOCK_SKEW_MAX_S = 1.0
+# With the tasks that wait for a rate limit, a worker holds at most this many for each
+# slot, as with Celery's default multiplier.
+_TASKS_PER_SLOT_MAX = 4
 
 
 class PrefetchCount:
@@ -59,3 +62,37 @@ class PrefetchCount:
         skipped = min(n, self._skipped_increments)
         self._skipped_increments -= skipped
         return self._decrement_count(n - skipped)
+
+
+class RateLimitedTasks:
+    """Raises the prefetch count for the tasks that wait for their ``rate_limit``.
+
+    They have no slot, so they must not keep other tasks from the free ones.
+    """
+
+    def __init__(self, consumer: Any) -> None:
+        self._consumer = consumer
+        self._added_count = 0
+        self._schedule = consumer._schedule_bucket_request
+        consumer._schedule_bucket_request = self._schedule_and_count
+
+    def attach(self) -> None:
+        """Begin again, since each connection has a new count."""
+        self._added_count = 0
+
+    def _schedule_and_count(self, bucket: Any) -> None:
+        """Celery calls this when a task joins a bucket, and when one may leave it."""
+        self._schedule(bucket)
+
+        consumer = self._consumer
+        buckets = filter(None, consumer.task_buckets.values())
+        waiting = sum(len(one.contents) for one in buckets)
+        slots = consumer.controller.max_concurrency or consumer.controller.concurrency
+        spare = max(_TASKS_PER_SLOT_MAX - consumer.prefetch_multiplier, 0)
+        count = min(waiting, spare * slots)
+
+        if count > self._added_count:
+            consumer.qos.increment_eventually(count - self._added_count)
+        elif count < self._added_count:
+            consumer.qos.decrement_eventually(self._added_count - count)
+        self._added_count = count

@@ -80,6 +80,23 @@ def test_after_a_reconnect_a_worker_fills_each_free_slot_and_no_more(shop, pool)
     assert shop.group()["lag"] == 1
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_tasks_that_wait_for_their_rate_limit_take_no_slot(shop, pool):
+    for name in "abcde":
+        shop.send("note", name)
+    shop.send("hold", "other")
+    for name in "fghijk":
+        shop.send("note", name)
+
+    limits = {"note": {"rate_limit": "1/h"}}
+    shop.worker(*ALONE, *POOLS[pool][0].split(), task_annotations=limits)
+
+    until(lambda: (shop.group()["claimed"], shop.group()["backlog"]) == (8, 11))
+    until(lambda: sorted(shop.starts()) == ["a", "other"])
+    shop.release("other")
+
+
 @pytest.mark.parametrize(("eta", "count"), [(PAST, 2), (FUTURE, 3)])
 def test_only_a_task_that_must_wait_in_the_worker_raises_the_count(eta, count):
     consumer = Mock()
