@@ -67,7 +67,7 @@ class Nack:
     holder: Member | None = None
     by_holder: bool = False
     suspend: bool = False  # Only with SILENT and a delay.
-    unstarted: bool = False  # Only with SILENT, and no other option than CONSUMER.
+    unstarted: bool = False  # It needs SILENT, and allows only CONSUMER beside it.
 
 
 def ack(group: Group, ids: list[EntryID]) -> int:

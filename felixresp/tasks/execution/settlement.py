@@ -38,7 +38,7 @@ class Settlement:
     to_parent: Report | None = None
     # The record for the queue's history, sent with the ack.
     record: Record | None = None
-    # Adds UNSTARTED to a SILENT nack that has no other option.
+    # This adds UNSTARTED to a SILENT nack that has no other option.
     is_unstarted: bool = False
 
     def commands(self, delivery: Delivery) -> list[Command]:

@@ -25,12 +25,12 @@ class KeyedJobs:
 
     def __init__(self, slots: int) -> None:
         self._slots = slots
-        # The stream and the entry ID of each such job that runs or waits.
+        # Each such job that runs or waits is noted by its stream and its entry ID.
         self.unfinished: set[tuple[str, str]] = set()
-        # By stream, how many have ended whose settlements may be waiting for a poll.
+        # So many of a stream have ended, and their settlements may wait for a poll.
         self.unsent: Counter[str] = Counter()
-        self._shares: dict[str, float] = {}  # Only of the streams that have such jobs.
-        # By stream, the number of recent jobs that its share is an average of.
+        self._shares: dict[str, float] = {}  # A stream without such jobs has none.
+        # A stream's share is an average of so many recent jobs.
         self._weights: dict[str, float] = {}
 
     @property
