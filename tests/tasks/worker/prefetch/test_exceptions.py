@@ -35,7 +35,9 @@ def test_the_flag_turns_it_off(backlog):
 @pytest.mark.parametrize(("processes", "prefetches"), [(1, False), (2, True)])
 def test_it_needs_a_second_slot(backlog, processes, prefetches):
     backlog.add(plain, WARM_UP + HANGING)
-    backlog.start(f"--processes={processes}", "--concurrency=1")
+    # With the real clock, waiting jobs move to a second process that starts late.
+    real_clock = "import time; short_jobs.time = time; short_jobs.WAIT_MAX_S = 1000"
+    backlog.start(f"--processes={processes}", "--concurrency=1", before=real_clock)
 
     waiting = backlog.wait_until_stuck("hang", left=len(HANGING), slots=processes)
 

@@ -11,11 +11,11 @@ from tests.tasks.worker.prefetch.short import coroutine, plain
 
 pytestmark = pytest.mark.slow
 
-# Each process of a worker runs this. The clock is a minute ahead once "thawed" exists.
+# Each process of a worker runs this. The clock is 10 s ahead once "thawed" exists.
 _JUMPING_CLOCK = """
 import os, time
 real = time.{0}
-time.{0} = lambda *clock: real(*clock) + 60 * os.path.exists("thawed")
+time.{0} = lambda *clock: real(*clock) + 10 * os.path.exists("thawed")
 """
 
 
@@ -64,7 +64,7 @@ def test_a_process_that_thaws_first_starts_no_waiting_job(
 def test_a_job_whose_reply_waited_in_the_socket_does_not_start(
     backlog, start_freezable, client, tmp_path
 ):
-    worker = start_freezable("clock_gettime")  # After a pause, the poll times out.
+    worker = start_freezable("clock_gettime")  # After a pause the poll may time out.
 
     def freeze_with_a_claim():
         worker.process.send_signal(signal.SIGCONT)
