@@ -69,7 +69,9 @@ def test_a_save_finds_out_whether_segments_fit_again(tmp_path: Path) -> None:
     with closing(with_an_entry(tmp_path, disk)) as harness:
         store = harness.store
         harness.tick()
-        until(lambda: store._preallocator._results.qsize() == 2)
+        # The tick itself collects the results that come quickly.
+        preallocator = store._preallocator
+        until(lambda: preallocator._results.qsize() == preallocator._in_progress)
         assert store.checkpoint(wait=True)
         assert store.write_error().startswith("no segment")
 
