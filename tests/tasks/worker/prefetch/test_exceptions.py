@@ -38,8 +38,11 @@ def test_it_needs_a_second_slot(backlog, processes, prefetches):
     # With the real clock, waiting jobs move to a second process that starts late.
     real_clock = "import time; short_jobs.time = time; short_jobs.WAIT_MAX_S = 1000"
     backlog.start(f"--processes={processes}", "--concurrency=1", before=real_clock)
+    until(lambda: backlog.starts().count("hang") == processes)
 
-    waiting = backlog.wait_until_stuck("hang", left=len(HANGING), slots=processes)
+    # Two processes keep no order, so the hanging jobs may have overtaken earlier ones.
+    left = len(WARM_UP + HANGING) - backlog.starts().count("a")
+    waiting = backlog.wait_until_stuck("hang", left, slots=processes)
 
     assert (waiting > 0) == prefetches
 
