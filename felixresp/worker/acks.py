@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 from felixresp.client.round_trips import fields_of
 from felixresp.worker.client import (
+    Client,
     Command,
     RedisError,
     ResponseError,
@@ -17,7 +18,7 @@ from felixresp.worker.client import (
 from felixresp.worker.consumer import POLL_GRACE_S, Consumer, ReplyLost, nack_command
 from felixresp.worker.failures import warn
 from felixresp.worker.unsent import LINGER_S, Unsent
-from felixresp.worker.unstarted import FallbackClient, unstarted_nack
+from felixresp.worker.unstarted import unstarted_nack
 
 # How long a stopping worker waits for the server. Docker kills it after 10 seconds.
 SETTLE_GRACE_S = 5.0
@@ -47,7 +48,7 @@ class Acks:
 
     def __init__(
         self,
-        client: FallbackClient,
+        client: Client,
         consumer: Consumer,
         on_sent: Callable[[list[Ack]], None],
         linger_s: float = LINGER_S,

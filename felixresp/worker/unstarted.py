@@ -6,42 +6,18 @@ and absorbs its duplicates. The server checks the job's earlier deliveries by it
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
-
-from felixresp.worker.client import Client, Command, ResponseError
-
-UNSTARTED = "UNSTARTED"
-_REFUSAL = f"Unrecognized XNACK option '{UNSTARTED}'"
+_OPTION = "UNSTARTED"
+_REFUSAL = f"Unrecognized XNACK option '{_OPTION}'"
 
 
 def unstarted_nack(
     stream: str, group: str, *receipts: str
 ) -> tuple[str | bytes | int, ...]:
-    """Return the nack for jobs that have not started. Send it with a FallbackClient."""
-    return "XNACK", stream, group, "SILENT", "IDS", len(receipts), *receipts, UNSTARTED
+    """Return the nack for jobs that have not started. Keep it out of transactions,
+    where ``Client.send`` cannot repeat it without its last word."""
+    return "XNACK", stream, group, "SILENT", "IDS", len(receipts), *receipts, _OPTION
 
 
-class FallbackClient(Client):
-    """Sends a nack again without UNSTARTED if the server lacks that option, as it may
-    during a rolling upgrade. The claim would otherwise expire, and cost an attempt.
-
-    The option must be the command's last word, and outside a transaction.
-    """
-
-    async def send(
-        self, commands: Sequence[Command], *, grace_s: float, once: bool = False
-    ) -> list[Any]:
-        replies = await super().send(commands, grace_s=grace_s, once=once)
-
-        refused = [
-            at
-            for at, reply in enumerate(replies)
-            if isinstance(reply, ResponseError) and _REFUSAL in str(reply)
-        ]
-        if refused:
-            nacks = [commands[at][:-1] for at in refused]
-            counts = await super().send(nacks, grace_s=grace_s, once=once)
-            for at, count in zip(refused, counts, strict=True):
-                replies[at] = count
-        return replies
+def lacks_unstarted(reply: object) -> bool:
+    """Tell whether the server lacks the option, as it may during a rolling upgrade."""
+    return isinstance(reply, Exception) and _REFUSAL in str(reply)

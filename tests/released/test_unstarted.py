@@ -5,8 +5,9 @@ import asyncio
 import pytest
 import redis
 
+from felixresp.worker.client import Client
 from felixresp.worker.consumer import receipt_of
-from felixresp.worker.unstarted import FallbackClient, unstarted_nack
+from felixresp.worker.unstarted import unstarted_nack
 from tests.released.test_upgrade import last  # noqa: F401 - a fixture
 from tests.support.replies import as_dict
 from tests.support.server_process import ServerProcess
@@ -18,7 +19,7 @@ def return_a_job(server):
     """Return the replies to a request that has the nack among other commands."""
 
     async def run():
-        client = FallbackClient(server.url, lambda: False)
+        client = Client(server.url, lambda: False)
         await client.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM", grace_s=10)
         await client.call("XADD", "s", "1-0", "f", "v", grace_s=10)
         (entry,) = await client.call("XPOLL", "s", "g", "ann", grace_s=10)

@@ -36,7 +36,6 @@ from felixresp.worker.acks import Ack, Acks
 from felixresp.worker.client import Client, Command, Stopped
 from felixresp.worker.consumer import Consumer
 from felixresp.worker.failures import Failure
-from felixresp.worker.unstarted import FallbackClient
 
 GROUP = "taskiq"  # As in taskiq's RedisStreamBroker, whose jobs this broker also runs.
 _OUTAGE_MAX_S = 60.0  # After a stop, the jobs wait this long for the server.
@@ -78,7 +77,7 @@ class Claims:
         max_attempts: int,
         set_up: Callable[[Client], Awaitable[None]],
     ) -> None:
-        self._client = FallbackClient(url, self._gives_up, outage_max_s=math.inf)
+        self._client = Client(url, self._gives_up, outage_max_s=math.inf)
         self._consumer = Consumer(
             self._client,
             stream,
