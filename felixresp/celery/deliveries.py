@@ -19,9 +19,9 @@ from redis import RedisError, ResponseError
 from felixresp.celery.attempts import Attempt
 from felixresp.celery.entries import Claim, Entry
 from felixresp.celery.heartbeat import Heartbeat
-from felixresp.celery.heartbeat_process import Command
 from felixresp.celery.postponed import unless_shard_down
 from felixresp.celery.streams import Streams
+from felixresp.client.round_trips import Command
 from felixresp.worker.client import is_full, is_transient
 
 # For this long after its poll, a claim needs no check: even a disconnect does not end

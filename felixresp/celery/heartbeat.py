@@ -13,7 +13,8 @@ from typing import Any
 
 from felixresp.celery import heartbeat_process
 from felixresp.celery.entries import Claim
-from felixresp.celery.heartbeat_process import FLUSH_S, RETRY_S, Command, Sender
+from felixresp.celery.heartbeat_process import FLUSH_S, RETRY_S, Sender
+from felixresp.client.round_trips import Command
 
 _log = logging.getLogger("felixresp.celery")
 

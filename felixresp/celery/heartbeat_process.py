@@ -21,10 +21,10 @@ from typing import IO, Any, NamedTuple
 
 import redis
 
+from felixresp.client.round_trips import Command, run_trips
 from felixresp.job_format import GROUP
 from felixresp.worker.client import is_transient
-
-Command = tuple[str | bytes | int, ...]
+from felixresp.worker.lost_polls import give_back_unknown
 
 FLUSH_S = 60  # How long acks are retried after the worker has ended.
 _GIVE_BACK_S = 2  # The same for silent nacks, whose claims would expire anyway.
@@ -32,7 +32,6 @@ RETRY_S = 0.25
 _INTERVAL_S = 1.0
 _LINGER_S = 10  # A connection without claims stays open for the next ones.
 _SETTLE_MAX = 100  # The most acks and nacks that are sent between two heartbeats.
-POLL_COUNT_MAX = 100  # The most tasks that one poll claims.
 _NO_ENTRY = f"{2**63}-0"
 # After a failover, the new primary keeps a claim for up to 15 s without a heartbeat. So
 # the heartbeats must give up on a silent old primary well before that.
@@ -232,19 +231,11 @@ class _Queue:
             )
 
     def _give_back_all_but(self, ids: list[str]) -> None:
-        """Give back the tasks of a poll whose reply was lost.
-
-        If the server refuses, their claims expire, which costs each an attempt.
-        """
-        count = len(ids) + POLL_COUNT_MAX
-        pending = self._call(
-            ("XPENDING", self.key, GROUP, "-", "+", count, self.consumer)
+        held = set(ids)
+        trips = give_back_unknown(
+            self.key, GROUP, self.consumer, is_known=lambda id_: id_.decode() in held
         )
-        if isinstance(pending, list):
-            lost = {entry_id.decode() for entry_id, *_ in pending}.difference(ids)
-            if lost:
-                nack: Command = ("XNACK", self.key, GROUP, "SILENT", "IDS", len(lost))
-                self._call((*nack, *lost, "CONSUMER", self.consumer))
+        run_trips(trips, lambda commands: list(map(self._call, commands)))
         self.may_have_lost_poll = False
 
     def _call(self, command: Command) -> Any:

@@ -16,8 +16,9 @@ from kombu.transport.redis import PRIORITY_STEPS, Channel
 from redis import ConnectionPool, RedisError, ResponseError
 
 from felixresp.celery.entries import Claim, Entry
-from felixresp.celery.heartbeat_process import Command, heartbeat_command
+from felixresp.celery.heartbeat_process import heartbeat_command
 from felixresp.celery.postponed import unless_shard_down
+from felixresp.client.round_trips import Command
 from felixresp.client.setting_values import group_settings_of
 from felixresp.job_format import (
     CELERY_FOLLOW_MAX_MS,

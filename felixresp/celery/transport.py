@@ -29,13 +29,13 @@ from felixresp.celery.entries import (
     message_of,
     words_of,
 )
-from felixresp.celery.heartbeat_process import POLL_COUNT_MAX
 from felixresp.celery.pools import is_shutting_down
 from felixresp.celery.postponed import Postponed, unless_shard_down
 from felixresp.celery.shared_acks import SharedAcks
 from felixresp.celery.streams import Streams, consumer_name, is_missing, packed
 from felixresp.worker.client import is_full, with_tls_defaults
 
+_POLL_COUNT_MAX = 100
 _SHORT_WAIT_S = 0.05
 # How long a publish waits for a shard that is down: as long as for a silent server.
 _PUBLISH_WAIT_S = 30.0
@@ -304,7 +304,7 @@ class Channel(redis.Channel):
         if not (queues := list(filter(self._may_poll, queues))):
             return
 
-        count = min(self.qos.can_consume_max_estimate() or 1, POLL_COUNT_MAX)
+        count = min(self.qos.can_consume_max_estimate() or 1, _POLL_COUNT_MAX)
         # Celery's setting worker_disable_prefetch shows as a replaced can_consume().
         if "can_consume" in vars(self.qos):
             count = 1
