@@ -53,7 +53,7 @@ class Deliveries:
         # While this returns True, the worker fetches no tasks. Isolation replaces it.
         self.is_paused: Callable[[], bool] = lambda: False
         self._held: dict[tuple[str, str], Delivery] = {}  # By queue and entry ID.
-        # The tasks that were running at the last reconnect.
+        # These tasks were running at the last reconnect.
         self._carried_over: list[Delivery] = []
         self._lock = threading.RLock()  # Never held during a request.
         self._heartbeat = heartbeat

@@ -12,7 +12,7 @@ from felixresp.celery.request import request_class
 def fit_tasks(consumer: Any) -> None:
     """Fit the tasks each time Celery reads them: when it connects, and at a reload."""
     update_strategies = consumer.update_strategies
-    # The names of the tasks that had no value for reject_on_worker_lost.
+    # These tasks, by name, had no value for reject_on_worker_lost.
     undecided: set[str] = set()
 
     def fit_and_update() -> None:

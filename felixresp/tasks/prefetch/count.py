@@ -15,8 +15,8 @@ from felixresp.tasks.execution import Delivery, suspects
 # The worker aims for this average time from a job's claim to its end. So it prefetches
 # nothing of a stream whose jobs take longer.
 SHORT_S = 0.02
-WAIT_MAX_S = 0.1  # The longest that a prefetched job waits for a slot.
-WAITING_MAX = 200  # The most jobs that wait for a slot in one process.
+WAIT_MAX_S = 0.1  # A prefetched job waits at most this long for a slot.
+WAITING_MAX = 200  # At most this many jobs wait for a slot in one process.
 # After prefetching has proved wrong, about this many short jobs must end first.
 _PENALTY = 1000
 # This many must end after a prefetch that found nothing, or a job of an unknown task.

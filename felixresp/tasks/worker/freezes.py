@@ -12,7 +12,7 @@ import time
 
 from felixresp.clock import boot_seconds
 
-PULSE_S = 1.0  # How often the supervisor shows that it runs.
+PULSE_S = 1.0  # The supervisor shows this often that it runs.
 # A longer gap between two pulses is a freeze. Claims outlast this several times.
 _FREEZE_S = 5.0
 CELLS = 3
