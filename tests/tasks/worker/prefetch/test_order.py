@@ -3,11 +3,12 @@
 import asyncio
 import time
 from types import SimpleNamespace
+from unittest.mock import Mock, call
 
 import pytest
 
 from felixresp.tasks.execution import Delivery, Settlement
-from felixresp.tasks.prefetch.count import WAITING_MAX
+from felixresp.tasks.prefetch.count import WAITING_MAX, Prefetch
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import Options
 from felixresp.tasks.worker.supervisor import Supervisor
@@ -64,6 +65,16 @@ def test_waiting_for_a_slot_does_not_count_for_a_queues_share(took_s, slot_s):
     asyncio.run(settle())
 
     assert charged == [pytest.approx(slot_s, rel=0.1)]
+
+
+def test_settlements_that_hold_back_a_poll_do_not_wait_for_it():
+    supervisor = Supervisor(Options("shop"))
+    claims = supervisor._claims["q"] = Mock(held=2 * supervisor.pool.slots)
+    supervisor._prefetch["q"] = Prefetch(0, {}.get)
+
+    assert asyncio.run(supervisor.poll("q", 1, block=False)) == []
+
+    assert claims.mock_calls == [call.send_settlements()]
 
 
 @pytest.mark.slow
