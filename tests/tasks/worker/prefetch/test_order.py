@@ -16,9 +16,12 @@ from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker.prefetch.conftest import SLOTS, WARM_UP, numbered
 from tests.tasks.worker.prefetch.short import app, coroutine, plain
 
-# Each job counts for the same time, whatever else the machine is doing.
+# Each job counts for the same time, and a slow poll keeps its turn, whatever else the
+# machine is doing.
 EQUAL_TIMES = """
+from felixresp.worker import polling
 from felixresp.worker.polling import Poller
+polling._TURN_S = 1000
 charge = Poller.charge
 Poller.charge = lambda poller, stream, _: charge(poller, stream, 0.001)
 """
