@@ -304,7 +304,8 @@ def test_a_worker_with_one_slot_keeps_the_order(server, client, tmp_path):
     flags = "--workers", "1", "--max-async-tasks", "1", "--log-level", "ERROR"
 
     command = [sys.executable, "-m", "taskiq", "worker", "shop:broker", *flags]
-    with subprocess.Popen(command, cwd=tmp_path) as worker:
+    # Linux shares the CPU among sessions, and all running tests are in this one.
+    with subprocess.Popen(command, cwd=tmp_path, start_new_session=True) as worker:
         try:
             until(lambda: not unfinished(client))
         finally:
