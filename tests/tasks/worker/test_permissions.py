@@ -161,7 +161,8 @@ def test_other_queues_and_groups_are_out_of_reach(admin, rule):
 def named_in_the_library(known):
     """The commands with which a tuple or a call's arguments begin."""
     package = ROOT / "felixresp"
-    files = {*package.glob("tasks/**/*.py"), package / "worker" / "consumer.py"}
+    files = {*package.glob("tasks/**/*.py")}
+    files |= {package / "worker" / name for name in ("consumer.py", "lost_polls.py")}
     shared = "cancelling.py", "job_state.py", "waking.py"
     files |= {package / "client" / name for name in shared}
     files.add(package / "job_format.py")
