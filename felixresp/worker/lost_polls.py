@@ -9,8 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from felixresp.client.round_trips import Command, RoundTrips
-
-_ALL_CLAIMS = 2**31 - 1
+from felixresp.job_format import GROUP_LIMIT_MAX
 
 
 def give_back_unknown(
@@ -20,7 +19,8 @@ def give_back_unknown(
 
     No poll may run meanwhile. If the server refuses, the claims are left to expire.
     """
-    (pending,) = yield [("XPENDING", stream, group, "-", "+", _ALL_CLAIMS, consumer)]
+    all_claims = "-", "+", GROUP_LIMIT_MAX, consumer
+    (pending,) = yield [("XPENDING", stream, group, *all_claims)]
     if isinstance(pending, Exception):
         return
 
