@@ -100,7 +100,8 @@ class Channel(redis.Channel):
     connection_class = connections.Connection
     connection_class_ssl = connections.SSLConnection
     deliveries: Deliveries | None = None  # Set only on a worker's channel.
-    shared_acks: SharedAcks | None = None  # This is set if the worker's pool allows it.
+    # A channel shares its acks with the poll only if the worker's pool allows that.
+    shared_acks: SharedAcks | None = None
     group_settings: Mapping[str, object] = {}
     heartbeat_timeout: float = 30
     from_transport_options = (

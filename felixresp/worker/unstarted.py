@@ -19,5 +19,5 @@ def unstarted_nack(
 
 
 def lacks_unstarted(reply: object) -> bool:
-    """Tell whether the server lacks the option, as it may during a rolling upgrade."""
+    """Tell whether the server lacks UNSTARTED, as it may during a rolling upgrade."""
     return isinstance(reply, Exception) and _REFUSAL in str(reply)

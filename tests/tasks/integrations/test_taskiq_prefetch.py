@@ -304,7 +304,7 @@ def test_a_worker_with_one_slot_keeps_the_order(server, client, tmp_path):
     flags = "--workers", "1", "--max-async-tasks", "1", "--log-level", "ERROR"
 
     command = [sys.executable, "-m", "taskiq", "worker", "shop:broker", *flags]
-    # Linux shares the CPU among sessions, and all running tests are in this one.
+    # Linux shares the CPU among sessions, and all running tests share one session.
     with subprocess.Popen(command, cwd=tmp_path, start_new_session=True) as worker:
         try:
             until(lambda: not unfinished(client))
